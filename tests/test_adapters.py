@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.test_docs import LONG, Example
-from tests.test_examples import check_evaluates_and_serves
+from tests.doc_examples import LONG, Example
+from tests.programs import check_evaluates_and_serves
 
 ROOT = Path(__file__).parents[1]
 NOTE = re.compile(r"make test-adapters runs it in (\.venv-\w+)")

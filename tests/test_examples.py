@@ -1,38 +1,19 @@
 """The programs and files of examples/ run, each in a few steps."""
 
-import json
 import os
 import re
 import shutil
 import subprocess
 import sys
-import time
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 import pytest
 from PIL import Image
 
 from examples import cleanrl_ppo
-from tests.serve import serve
-from tests.test_docs import LONG, play
+from tests.doc_examples import LONG, play
+from tests.programs import EXAMPLES, check_evaluates_and_serves, check_q_learning
 from wwwserve.agents.evaluation import evaluate
-
-EXAMPLES = Path(__file__).parents[1] / "examples"
-
-
-def check_evaluates_and_serves(policy: str, folder: Path) -> None:
-    """An exported policy is evaluated beside a baseline, and decides for a node that answers a request."""
-    assert evaluate.main([f"policies=[{folder / policy},always_on]", "seeds=2", f"output={folder / 'evaluation'}"]) == 0
-    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
-    words = ["serve", "--engine=fake", f"--policy={folder / policy}", f"--data-dir={folder / 'node'}", "market=open"]
-    with serve(sys.executable, "-m", "live_bridge", *words, folder=EXAMPLES.parent) as url:
-        with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
-            assert json.load(reply)["choices"][0]["message"]["content"]
-        while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
-            time.sleep(0.05)
-    assert "paper" not in status["actions"]
-    assert '["PolicyQueried",0,5]' in (folder / "node" / "event_log.jsonl").read_text(), "it sees observation version 5"
 
 
 @pytest.mark.e2e
@@ -63,12 +44,6 @@ def test_a_policy_of_ones_own_plays_a_scenario_of_ones_own_and_is_drawn(tmp_path
     assert evaluate.main([*words, "market=open", "seeds=2", f"output={tmp_path}", f"gif={tmp_path / 'episode.gif'}"]) == 0
     with Image.open(tmp_path / "episode.gif") as picture:
         assert picture.n_frames == 4  # type: ignore[attr-defined]
-
-
-def check_q_learning(python: str | Path, folder: Path) -> None:
-    """The example runs outside the checkout."""
-    subprocess.run([python, shutil.copy(EXAMPLES / "q_learning.py", folder), "5"], cwd=folder, check=True)
-    assert (folder / "prices.png").read_bytes().startswith(b"\x89PNG")
 
 
 @pytest.mark.e2e

@@ -9,9 +9,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from tests.programs import check_q_learning, copy_checkout
 from tests.serve import serve
-from tests.test_examples import check_q_learning
-from tests.test_packaging import source  # noqa: F401 - a fixture
 
 ROOT = Path(__file__).parents[1]
 PINS = ["--constraints", str(ROOT / "constraints" / "dev.txt")]
@@ -41,7 +40,7 @@ def run(folder: Path, *words: str | Path) -> str:
 
 
 @pytest.fixture(scope="module", params=["wheel", "git"])
-def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, source: Path) -> Path:  # noqa: F811
+def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install the package in a new environment; gives the folder of its programs."""
     uv, folder = [sys.executable, "-m", "uv", "--quiet"], tmp_path_factory.mktemp("environment")
     python = NEWEST_PYTHON if request.param == "wheel" else sys.executable
@@ -50,6 +49,7 @@ def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     if request.param == "git":
         run(folder, *install, *PINS, f"wwwserve[live] @ git+{ROOT.as_uri()}")
     else:
+        source = copy_checkout(tmp_path_factory.mktemp("source"))
         run(folder, *uv, "build", "--wheel", "--no-build-isolation", "--python", sys.executable, "--out-dir", folder, source)
         wheel = next(folder.glob("*.whl"))
         run(folder, *install, *PINS, f"wwwserve[live] @ {wheel.as_uri()}")

@@ -1,6 +1,5 @@
 """The sizes of models: by their configs, by their checkpoints, and from a stand-in hub."""
 
-import json
 import subprocess
 import sys
 import threading
@@ -11,11 +10,11 @@ import pytest
 
 from benchmarks.plan.latency import LLAMA_8B
 from benchmarks.plan.models import PUBLISHED_GB, QWEN_27B, QWEN_30B, config, shape_of
+from tests.model_files import LLAMA_70B, write_model
 from wwwserve.conf import ConfigError, checkpoint
 from wwwserve.conf.model_shape import read_shape
 from wwwserve.conf.quantization import Quantization
 
-LLAMA_70B = config(80, 8192, 28672, 64, 8, 128256)
 MIXTRAL = config(32, 4096, 14336, 32, 8, 32000, num_local_experts=8, num_experts_per_tok=2)
 DEEPSEEK = config(61, 7168, 18432, 128, 128, 129280, n_routed_experts=256, n_shared_experts=1, num_experts_per_tok=8)
 DEEPSEEK |= {"moe_intermediate_size": 2048, "first_k_dense_replace": 3, "kv_lora_rank": 512, "q_lora_rank": 1536}
@@ -24,19 +23,6 @@ NEMOTRON = config(52, 2688, 1856, 32, 2, 131072, model_type="nemotron_h", head_d
 NEMOTRON |= {"hybrid_override_pattern": "ME" * 23 + "*" * 6, "moe_shared_expert_intermediate_size": 3712}
 NEMOTRON |= {"mamba_num_heads": 64, "mamba_head_dim": 64, "ssm_state_size": 128, "n_groups": 8}
 INDEX = "model.safetensors.index.json"
-
-
-def write_model(folder, values, files=()):
-    """A safetensors file is given as {tensor: (dtype, bytes)}, and gets only its header."""
-    folder.mkdir(parents=True, exist_ok=True)
-    for name, content in {"config.json": values, **dict(files)}.items():
-        data = json.dumps(content).encode()
-        if name.endswith(".safetensors"):
-            header = {key: {"dtype": dtype, "shape": [1], "data_offsets": [0, size]} for key, (dtype, size) in content.items()}
-            data = json.dumps(header).encode()
-            data = len(data).to_bytes(8, "little") + data
-        (folder / name).write_bytes(data)
-    return str(folder)
 
 
 @pytest.mark.parametrize("name", PUBLISHED_GB)

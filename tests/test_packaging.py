@@ -3,7 +3,6 @@
 import ast
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -13,13 +12,13 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+from tests.programs import FOLDERS, copy_checkout
 from wwwserve import packages
 
 pytestmark = pytest.mark.e2e
 
 ROOT = Path(__file__).parents[1]
 WHOLE, NODE = (tomllib.loads((ROOT / file).read_text("utf-8"))["project"] for file in ("pyproject.toml", "node/pyproject.toml"))
-FOLDERS = ("agents", "conf", "envs", "live_bridge", "node", "policies_trained", "wwwserve")
 OURS = {"live_bridge", "wwwserve"}
 BY_NAME = {"hydra-joblib-launcher", "onnxscript", "opentelemetry-exporter-otlp-proto-http", "tensorboard"}
 """Packages that others import, by a name in a setting or without asking for them."""
@@ -50,14 +49,7 @@ def imported(*folders: str) -> set[str]:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Copy the checkout, since setuptools leaves folders behind, and packs what it finds in them."""
-    source = tmp_path_factory.mktemp("source")
-    for folder in FOLDERS:
-        ignored = shutil.ignore_patterns("__pycache__", "build", "*.egg-info")
-        shutil.copytree(ROOT / folder, source / folder, symlinks=True, ignore=ignored)
-    for file in ("pyproject.toml", "setup.py", "README.md", "LICENSE"):
-        shutil.copy(ROOT / file, source)
-    return source
+    return copy_checkout(tmp_path_factory.mktemp("source"))
 
 
 @pytest.fixture(scope="module", params=["", "node"], ids=["whole", "node"])

@@ -8,6 +8,8 @@ from typing import Any
 import numpy as np
 from fake_batch import FakeBatch
 
+from wwwserve.agents.git_info import Source
+from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import Trained
 from wwwserve.agents.training.settings import LeagueSettings, Learner, MappoLearner, RecurrentLearner, SB3Learner
@@ -53,6 +55,16 @@ SETTINGS: dict[str, Learner] = {
     "mappo": MAPPO,
     "league": replace(MAPPO, name="league", league=LEAGUE),
 }
+ORIGIN = Origin(
+    config={"env": {"name": "paper-2"}, "agents": {"hidden": (64, 64), "learning_rate": np.float64(5e-4)}, "limit": None},
+    seeds={"train": 0, "evaluation": np.arange(1000, 1003)},
+    source=Source("1f2c9ab", dirty=True),
+    agent_steps=6_000_000,
+    wall_s=181.26,
+    wandb=None,
+    command="python train.py env=paper-2 agents=ppo seed=0",
+    scores={},
+)
 
 
 class Notes(NoTracker):

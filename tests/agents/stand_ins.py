@@ -1,13 +1,15 @@
 """Small policies on disk and a small market that stand in for trained ones and for the simulator."""
 
 import hashlib
+import shutil
 from typing import Any, NamedTuple
 
 import numpy as np
 import onnx
+import yaml
 from onnx import TensorProto, helper, numpy_helper
 
-from wwwserve.agents.policies.registry import ACTION_LEVELS
+from wwwserve.agents.policies.registry import ACTION_LEVELS, folder_of, read_card
 from wwwserve.market.action import ACTION_VERSION, MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
 
@@ -136,3 +138,11 @@ class SmallMarket:
         shape = (self.networks, self.providers)
         received = np.full(shape, 4 if self.controller == "paper" else 0)
         return {"offers_received": received, "offers_declined": received // 4, "duels_won": np.zeros(shape, np.int64)}
+
+
+def policy_with_ranges(tmp_path, ranges):
+    folder = shutil.copytree(folder_of("ppo_provider"), tmp_path / "mine")
+    card = read_card(folder)
+    card["observation"]["ranges"] = ranges
+    (folder / "card.yaml").write_text(yaml.safe_dump(card))
+    return folder

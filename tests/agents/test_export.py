@@ -12,29 +12,18 @@ import pytest
 import torch
 import yaml
 from gymnasium.spaces import Box, MultiDiscrete
+from learners import ORIGIN
 from sb3_contrib import MaskablePPO, RecurrentPPO
 from stable_baselines3 import PPO
 from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.vec_env import DummyVecEnv, VecNormalize
 
-from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies import export as exporting
-from wwwserve.agents.policies.export import Origin, add_scores, export
+from wwwserve.agents.policies.export import add_scores, export
 from wwwserve.agents.policies.policy import OnnxPolicy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_SIZE
-
-ORIGIN = Origin(
-    config={"env": {"name": "paper-2"}, "agents": {"hidden": (64, 64), "learning_rate": np.float64(5e-4)}, "limit": None},
-    seeds={"train": 0, "evaluation": np.arange(1000, 1003)},
-    source=Source("1f2c9ab", dirty=True),
-    agent_steps=6_000_000,
-    wall_s=181.26,
-    wandb=None,
-    command="python train.py env=paper-2 agents=ppo seed=0",
-    scores={},
-)
 
 
 class Still(gymnasium.Env[np.ndarray, np.ndarray]):

@@ -1,15 +1,13 @@
 """The ranges of a training, and the warning about inputs outside them."""
 
-import shutil
-
 import numpy as np
 import pytest
-import yaml
+from stand_ins import policy_with_ranges
 
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.agents.policies.input_ranges import RangeRecorder
-from wwwserve.agents.policies.registry import PolicyError, folder_of, read_card
+from wwwserve.agents.policies.registry import PolicyError, read_card
 from wwwserve.market.observation import AT, NAMES_BY_VERSION
 
 NAMES = NAMES_BY_VERSION[5]
@@ -28,14 +26,6 @@ def after(drift, seconds, **entries):
 
 def drift_of(**layout):
     return InputDrift({"observation": layout}, 1, len(NAMES))
-
-
-def policy_with_ranges(tmp_path, ranges):
-    folder = shutil.copytree(folder_of("ppo_provider"), tmp_path / "mine")
-    card = read_card(folder)
-    card["observation"]["ranges"] = ranges
-    (folder / "card.yaml").write_text(yaml.safe_dump(card))
-    return folder
 
 
 def test_ranges_leave_out_offline_providers_and_rare_values():

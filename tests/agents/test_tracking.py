@@ -9,45 +9,19 @@ import textwrap
 from dataclasses import replace
 from pathlib import Path
 
-import numpy as np
 import pytest
-from PIL import Image
+from tracked_run import RUN, use
 
 from wwwserve.agents import git_info
 from wwwserve.agents.git_info import Source, source
 from wwwserve.agents.training.settings import LocalTracking, Tracking
-from wwwserve.agents.training.tracking import MetricsFile, Run, Tracker, open_tracker
+from wwwserve.agents.training.tracking import MetricsFile, open_tracker
 from wwwserve.conf import ConfigError
 
 pytestmark = pytest.mark.e2e
 
 ROOT = Path(__file__).parents[2]
-RUN = Run(
-    name="ppo_wwwserve_s0",
-    group="wwwserve",
-    job_type="train",
-    tags=("wwwserve", "ppo"),
-    config={"seed": 0, "market": {"duel_rate": 0.1}},
-    source=Source("1f2c9ab", dirty=True),
-    resumed_id=None,
-)
 LOCAL: list[Tracking] = [LocalTracking("tensorboard"), LocalTracking("none")]
-
-
-def use(tracker: Tracker, folder: Path) -> None:
-    """Call everything once."""
-    picture, policy = folder / "picture.png", folder / "policy"
-    Image.fromarray(np.zeros((4, 6, 3), np.uint8)).save(picture)
-    policy.mkdir(exist_ok=True)
-    (policy / "policy.onnx").write_bytes(b"weights")
-    tracker.log({"train/reward_mean": 0.5}, 100)
-    tracker.log({"train/reward_mean": 0.75}, 200)
-    tracker.log({"eval/slo_attainment": 0.9}, 200)
-    tracker.table("eval/scores", ["policy", "point"], [["paper", 0.8], ["ppo", 0.9]], 200)
-    tracker.picture("eval/report", picture, 200)
-    tracker.artifact(policy, "policy-ppo_wwwserve", {"env": "wwwserve"}, 200)
-    tracker.finish()
-    tracker.finish()
 
 
 def test_tensorboard_that_is_not_installed_is_refused_with_the_way_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,7 +98,7 @@ from wwwserve.agents.git_info import Source
 from wwwserve.agents.training.settings import Wandb
 from wwwserve.agents.training.tracking import Run, open_tracker
 sys.path.insert(0, {tests!r})
-from test_tracking import RUN, use
+from tracked_run import RUN, use
 folder = Path({folder!r})
 tracker = open_tracker(Wandb("wandb", None, None, {mode!r}, None, ["mine"]), folder, RUN)
 print("id", tracker.id)

@@ -6,8 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
-from learners import MAPPO, train
-from test_export import ORIGIN
+from learners import MAPPO, ORIGIN, train
 
 from wwwserve.agents.policies.export import export, put_start
 from wwwserve.agents.policies.policy import load

@@ -2,8 +2,6 @@
 
 import json
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -11,14 +9,9 @@ import pytest
 from benchmarks.measure import ROOT
 from benchmarks.published import kept
 from benchmarks.scale.hosts import missing
+from tests.programs import run_module
 
 needs_hosts = pytest.mark.skipif(bool(missing()), reason=missing())
-
-
-def run(*words: str) -> str:
-    done = subprocess.run([sys.executable, "-m", *words], cwd=ROOT, capture_output=True, text=True, timeout=900, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 def assert_survived(market: dict) -> None:
@@ -40,7 +33,7 @@ def test_the_published_markets_are_as_the_manual_says() -> None:
 @pytest.mark.slow
 @needs_hosts
 def test_a_market_on_three_hosts_survives_a_partition_and_the_death_of_its_ledger(tmp_path: Path) -> None:
-    assert "SLO attainment" in run("benchmarks.scale", "--quick", f"--out={tmp_path}")
+    assert "SLO attainment" in run_module("benchmarks.scale", "--quick", f"--out={tmp_path}")
     [market] = json.loads((tmp_path / "scale.json").read_text())["markets"]
     assert_survived(market)
     assert market["partition"]["healed_s"] < 60 and (tmp_path / "scale.png").is_file()
@@ -49,7 +42,7 @@ def test_a_market_on_three_hosts_survives_a_partition_and_the_death_of_its_ledge
 @pytest.mark.slow
 @needs_hosts
 def test_a_wrong_clock_a_wrong_address_a_second_network_and_a_dead_host_are_named_within_a_minute() -> None:
-    said = json.loads(run("tests.benchmarks.mistakes"))
+    said = json.loads(run_module("tests.benchmarks.mistakes"))
     assert re.search(r"clock differs by \+36\d\d s from that of http://10.*synchronise both by NTP", said["clock"])
     assert "no peer reaches this node at http://127.0.0.1:8999; set `advertise`" in said["address"]
     assert "join: two networks are named scale" in said["networks"]
@@ -60,5 +53,5 @@ def test_a_wrong_clock_a_wrong_address_a_second_network_and_a_dead_host_are_name
 @needs_hosts
 @pytest.mark.skipif(not (ROOT / ".venv-ray" / ".adapter").exists(), reason="there is no whole .venv-ray; make adapters")
 def test_a_host_that_dies_costs_a_sweep_one_restart_and_changes_no_policy(tmp_path: Path) -> None:
-    found = json.loads(run("benchmarks.scale.sweep", str(tmp_path / "sweep")))
+    found = json.loads(run_module("benchmarks.scale.sweep", str(tmp_path / "sweep")))
     assert found == {"restarts": 1, "same_policy": ["0_seed=0", "1_seed=1", "2_seed=2"]}

@@ -2,10 +2,12 @@
 
 import asyncio
 import inspect
+import sys
 
 import pytest
 
 from live_bridge.event_loop import run_loop
+from tests.upgrade.revisions import LAST_RELEASE, UnknownRevisionError, export
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -30,3 +32,15 @@ def pytest_addoption(parser):
 def pytest_collection_modifyitems(config, items):
     if promise := config.getoption("promise", None):
         items[:] = [item for item in items if any(promise in marker.args for marker in item.iter_markers("promise"))]
+
+
+@pytest.fixture(
+    scope="module", params=["2a9b608", "6e62315", pytest.param("067561d", marks=pytest.mark.slow), "8ddb45e", LAST_RELEASE]
+)
+def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
+    """Start a node of the released version."""
+    try:
+        folder = export(request.param, tmp_path_factory.mktemp("released"))
+    except UnknownRevisionError as error:
+        pytest.skip(str(error))
+    return "env", "-C", str(folder), sys.executable, "-m", "live_bridge"

@@ -8,7 +8,7 @@ import yaml
 
 from live_bridge.config import load_terms
 from live_bridge.tools.scenario import FINISHED, Episode, ProviderSpec, RequestSpec, RunResult, rows
-from tests.live_bridge.tools.test_local_cluster import ROOT
+from tests.live_bridge.tools.processes import ROOT
 
 PROFILE = yaml.safe_load((ROOT / "conf/serving/cpu_tiny.yaml").read_text())
 HORIZON_S, UNTIL_S = 200.0, 100.0

@@ -6,9 +6,10 @@ from typing import Any
 
 import orjson
 
-from live_bridge.identity import load
+from live_bridge.http.types import Headers
+from live_bridge.identity import Identity, load
 from live_bridge.ledger.client import LedgerClient
-from live_bridge.ledger.transactions import Hold, Open, TransactionSigner, encode
+from live_bridge.ledger.transactions import Hold, Open, Side, TransactionSigner, Vote, encode
 from live_bridge.peers.client import AddressPolicy, PeerClient
 from live_bridge.peers.delegation_client import EXECUTE, OFFER
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
@@ -18,6 +19,9 @@ NETWORK = "wwwserve"
 HOUR_US = 3_600_000_000
 BODY = b'{"prompt":"hello","max_tokens":8}'
 Proof = dict[str, Any]
+PEER = Identity(b"p" * 32)
+JUDGE = Identity(bytes(range(32)))
+SIDES = Side("aa" * 20, "h1", "11" * 32), Side("bb" * 20, "h2", "22" * 32)
 
 
 class Outsider:
@@ -78,3 +82,35 @@ class Outsider:
     async def say(self, to: str, path: str, message: object) -> tuple[int, object]:
         """Send any message."""
         return await self._peer_client.call(to, path, message, PATIENCE_S)
+
+
+class RecordingWriter:
+    """A user who keeps what comes."""
+
+    def __init__(self) -> None:
+        self.heads: list[tuple[int, Headers]] = []
+        self.body = b""
+        self.ends: list[Any] = []
+
+    async def whole(self, status: int, headers: Headers, body: bytes) -> None:
+        self.heads.append((status, headers))
+        self.body += body
+
+    async def head(self, status: int, headers: Headers) -> None:
+        self.heads.append((status, headers))
+
+    async def write(self, chunk: bytes) -> None:
+        self.body += chunk
+
+    async def end(self) -> None:
+        self.ends.append("end")
+
+    async def cut(self, code: str, tokens: int) -> None:
+        self.ends.append((code, tokens))
+
+
+def cast(
+    verdict: str = "A", *, duel: str = "ab" * 20, network: str = "test", executors: tuple[str, str] | None = None
+) -> dict[str, Any]:
+    vote = Vote.cast(JUDGE, network, duel, *(executors or ("aa" * 20, "bb" * 20)), verdict)
+    return {"verdict": vote.verdict, "public": vote.public, "signature": vote.signature}

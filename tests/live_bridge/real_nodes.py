@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import sqlite3
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -14,6 +15,7 @@ import yaml
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Headers, HttpError, Request
+from live_bridge.ledger.chain import from_json
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 
@@ -24,6 +26,10 @@ JSON: Headers = [(b"content-type", b"application/json")]
 ALWAYS, NEVER = "constant:4-4-4", "constant:4-0-4"
 """Policies: forward everything; keep everything. Both take all that is offered."""
 Script = Callable[[Request, Response], Awaitable[None]]
+PRICE = 1_000_000
+"""At once: at most 5 ms on a quiet machine, and more beside other tests."""
+REQUEST = {"model": "m", "prompt": [1] * 40, "max_tokens": 1000}
+USAGE = {"prompt_tokens": 40, "completion_tokens": 5}
 
 
 def whole(tokens: int = 3, text: str = " a") -> Script:
@@ -308,3 +314,58 @@ async def origin_and_executor(folder: Path, **settings: Any) -> AsyncIterator[tu
     settings["policy"] = [ALWAYS, NEVER]
     async with Engine() as mine, Engine() as theirs, running_nodes(folder, [mine, theirs], **settings) as nodes:
         yield mine, theirs, nodes
+
+
+def asking(nodes: RunningNodes, at: int, client: HttpClient | None = None) -> asyncio.Task[Any]:
+    """Begin to ask node `at` for a stream."""
+    body = json.dumps({"prompt": "hello", "stream": True, "max_tokens": 8}).encode()
+    url = nodes.urls[at] + "/v1/completions"
+    return asyncio.create_task((client or nodes.client).request("POST", url, [], body))
+
+
+async def queued(nodes: RunningNodes, at: int, count: int) -> bool:
+    """Whether so many requests wait at node `at`."""
+    return bool((await nodes.get("/status", at))["totals"]["queued"] == count)
+
+
+async def entries(nodes: RunningNodes) -> list[tuple[Any, dict[str, Any]]]:
+    """The ledger's journal: entries, and the transaction of each."""
+    found: list[Any] = []
+    while page := (await nodes.get(f"/ledger/v1/entries?from={len(found)}"))["entries"]:
+        found += [from_json(each) for each in page]
+    return [(entry, json.loads(entry.body)) for entry in found]
+
+
+async def owned(nodes: RunningNodes) -> dict[str, int]:
+    """What each account owns, by the ledger (micro-credits), wherever in it."""
+    accounts = (await nodes.get("/ledger/v1/accounts"))["accounts"]
+    return {owner: sum(held) for owner, held in accounts.items()}
+
+
+async def ids(nodes: RunningNodes) -> list[str]:
+    return [(await nodes.get("/status", at))["id"] for at in range(len(nodes.urls))]
+
+
+async def at_rest(nodes: RunningNodes) -> bool:
+    states = [await nodes.get("/status", at) for at in range(len(nodes.urls))]
+    return all(state["totals"]["in_flight"] == state["balances"]["escrow"] == 0 for state in states)
+
+
+def holds(data_dir: Path) -> list[tuple[int, int, int, int]]:
+    """What a founder's ledger has set aside: (micro-credits held, paid, tokens, state), once its node has stopped."""
+    with sqlite3.connect(data_dir / "ledger.sqlite") as file:
+        rows = file.execute("SELECT held_micro, paid_micro, tokens, state FROM holds").fetchall()
+    file.close()
+    return rows
+
+
+def answers(**usage):
+    return status(200, json.dumps({"choices": [{"text": " abc" * 5}], "usage": USAGE | usage}).encode())
+
+
+async def settled(nodes):
+    async def holds_nothing():
+        return not any(row[3] for row in (await nodes.get("/ledger/v1/accounts"))["accounts"].values())
+
+    await nodes.until(holds_nothing)
+    return await owned(nodes)

@@ -13,11 +13,13 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.observability.metrics import NodeMetrics
+from live_bridge.scheduler import events as on
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.scheduler.tables import OWN_MODEL, EngineLoadEstimate
 from live_bridge.trade.books import Books
-from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.profile import EngineProfile
 
 TERMS = replace(load_terms("paper"), duel_rate=0.0)
@@ -32,6 +34,7 @@ NEVER, SOMETIMES, ALWAYS = (4, 0, 2), (4, 2, 2), (4, 4, 2)
 SLO_S = 20.0, 0.0, 200.0
 """Objectives of `me`: its users ask for urgent and for patient work."""
 URGENT, PATIENT = 0, 2
+RESERVE_LIMITS = {"is_provider": True, "reserve_target": 0.99, "reserve_headroom": 1.1, "wakes_for_peers": True}
 
 
 def config(terms: MarketConfig = TERMS, profile: EngineProfile = PROFILE, **changes: Any) -> SchedulerConfig:
@@ -98,3 +101,57 @@ def engine_client_with(answer):
 
     monitor = EngineMonitor(Mock(), "http://engine", "vllm", Clock(), 1.0, 5.0, [], Mock())
     return Mock(attempt=attempt, engines=EnginePool([monitor]), adapter=monitor.adapter)
+
+
+class ReserveNode:
+    def __init__(self):
+        self.scheduler, self.now = scheduler(peers=("ann",), terms=load_terms("open")), 0.0
+        self.tell(on.LimitsConfigured(0, 0.0, 300.0, 6, False, 0.99, 1.2, **RESERVE_LIMITS, aligns_turns=True))
+        self.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
+
+    def tell(self, event):
+        if on.StartEngine(0) in self.scheduler.handle(event, self.now):
+            self.tell(on.EngineStarted(0))
+
+    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9):
+        for elapsed in range(0, seconds, 5):
+            self.now += 5.0
+            row = news("ann", 10 + int(self.now), wait_s=wait_s, hosts=hosts)
+            row[4], row[-1] = usage, (0.0, 0.0, demand + growth * elapsed)
+            self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL]]))
+            release = on.PolicyDecided(4, 2, 0, [(4, 2, 0, 2)] * (len(self.scheduler.engines) - 1), 2)
+            for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), release):
+                self.tell(event)
+        return not self.scheduler.node.withdrawn
+
+
+class SimulatedEngine(EngineLoadEstimate):
+    """Stands for an engine that tells all: the record is the engine."""
+
+    def __init__(self, record: Any, profile: Any) -> None:
+        self.record, self.profile, self.is_down = record, profile, False
+
+    def list_running(self) -> None:
+        """It knows."""
+
+    def ended(self, r: int) -> None:
+        """It knows."""
+
+    def progress(self, span_s: float, generated: dict[int, int]) -> None:
+        """It knows."""
+
+
+class EngineOfNode(SimulatedEngine):
+    def __init__(self, record, profile, node):
+        super().__init__(record, profile)
+        self._node = node
+
+    @property
+    def running(self):
+        return range(sum(self._node.tier_running))
+
+    def read(self, running, waiting, kv_usage):
+        """It knows."""
+
+    def set_down(self, is_down):
+        """It never is."""

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from live_bridge.http.server import Response
@@ -94,3 +95,11 @@ def events_of(raw: bytes) -> list[Event]:
         elif field == "event":
             name = value.removeprefix(" ")
     return found
+
+
+def cuts(raw: bytes, sizes: Iterator[int]) -> Iterator[bytes]:
+    at = 0
+    while at < len(raw):
+        size = next(sizes)
+        yield raw[at : at + size]
+        at += size

@@ -1,7 +1,6 @@
 """A request that is taken out of the engine, against a scheduler written token by token; the rest of decoding: test_serving.py."""
 
 import math
-from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -9,8 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.market import oracle
-from tests.market.workload import Workload, build, draw, sizes
+from tests.market.workload import Workload, build, draw, judged, sizes
 from wwwserve.market import engine_model
 from wwwserve.market.decoding import abort
 from wwwserve.market.jit import to_array
@@ -44,28 +42,6 @@ def serve(engine, profile, requests, arrivals_s, leaves_s, taken):
             taken[what] = 1 if abort(engine[0], requests, what) else 0
         left += 1
     engine_model.advance(engine[0], profile[0], requests, engine_model.NEVER)
-
-
-def judged(load: Workload, leaves_s: list[float]) -> list[oracle.Job]:
-    """Serve a workload with the oracle, taking job i out between iterations, at the first that starts at or after leaves_s[i]."""
-    jobs = [oracle.Job(*row) for row in zip(load.arrivals_s, load.prompts, load.outputs, strict=True)]
-    engine = oracle.Oracle(SimpleNamespace(**load.profile))
-    events = sorted([(at, 0, i) for i, at in enumerate(load.arrivals_s)] + [(at, 1, i) for i, at in enumerate(leaves_s)])
-    while events or engine.waiting or engine.running:
-        if not engine.waiting and not engine.running:
-            engine.clock = max(engine.clock, events[0][0]) if events else engine.clock
-        while events and events[0][0] <= engine.clock:
-            _, leaves, index = events.pop(0)
-            job = jobs[index]
-            if not leaves:
-                engine.waiting.append(job)
-                continue
-            job.blocks = 0
-            for queue in (engine.waiting, engine.running):
-                queue[:] = [other for other in queue if other is not job]
-        if engine.waiting or engine.running:
-            engine.step()
-    return jobs
 
 
 def served(load: Workload, leaves_s: list[float]) -> tuple[np.ndarray, Any, list[int]]:

@@ -1,9 +1,11 @@
 """What the serving tests share: engines to serve, requests to serve, and the drivers that serve them."""
 
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import numpy as np
 
+from tests.market import oracle
 from wwwserve.market import engine_model
 from wwwserve.market import jit as rules
 from wwwserve.market.jit import allocate_records, copy_into, jit
@@ -120,3 +122,25 @@ def sizes(kv_blocks: int, max_num_seqs: int, max_num_batched_tokens: int) -> dic
     """Make a profile: an A100's coefficients with an engine of other sizes."""
     engine = {"kv_blocks": kv_blocks, "max_num_seqs": max_num_seqs, "max_num_batched_tokens": max_num_batched_tokens}
     return {**COEFFICIENTS, **engine, "quality": 0.0, "async_scheduling": 0}
+
+
+def judged(load: Workload, leaves_s: list[float]) -> list[oracle.Job]:
+    """Serve a workload with the oracle, taking job i out between iterations, at the first that starts at or after leaves_s[i]."""
+    jobs = [oracle.Job(*row) for row in zip(load.arrivals_s, load.prompts, load.outputs, strict=True)]
+    engine = oracle.Oracle(SimpleNamespace(**load.profile))
+    events = sorted([(at, 0, i) for i, at in enumerate(load.arrivals_s)] + [(at, 1, i) for i, at in enumerate(leaves_s)])
+    while events or engine.waiting or engine.running:
+        if not engine.waiting and not engine.running:
+            engine.clock = max(engine.clock, events[0][0]) if events else engine.clock
+        while events and events[0][0] <= engine.clock:
+            _, leaves, index = events.pop(0)
+            job = jobs[index]
+            if not leaves:
+                engine.waiting.append(job)
+                continue
+            job.blocks = 0
+            for queue in (engine.waiting, engine.running):
+                queue[:] = [other for other in queue if other is not job]
+        if engine.waiting or engine.running:
+            engine.step()
+    return jobs

@@ -10,7 +10,7 @@ import yaml
 from benchmarks.plan import latency
 from benchmarks.plan.models import QWEN_30B
 from live_bridge.config import node_settings
-from tests.test_model_sizes import write_model
+from tests.model_files import write_model
 from wwwserve.agents.policies.policy import load
 from wwwserve.cli import main
 from wwwserve.envs.config_files import Simulation, scenario, terms

@@ -26,7 +26,7 @@ from live_bridge.execution.request import (
 from live_bridge.execution.usage import token_counts
 from live_bridge.http.types import Request
 from live_bridge.peers.delegation_client import _body_for_peer
-from tests.live_bridge.peers.test_framing import cuts
+from tests.live_bridge.streams import cuts
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 DONE = b"data: [DONE]\n\n"

@@ -11,9 +11,8 @@ import pytest
 from live_bridge.engine.failover import Failover, describe_faults, is_avoided
 from live_bridge.engine.monitor import AVOID_S
 from live_bridge.execution.attempt import NO_RETRY
-from tests.live_bridge.engine.test_pool import listing
-from tests.live_bridge.execution.test_retry import failed
-from tests.live_bridge.peers.test_refusals import TOOLS, error_event, job_with
+from tests.live_bridge.api.helpers import TOOLS, error_event, failed, job_with
+from tests.live_bridge.engine.helpers import listing
 from tests.live_bridge.real_nodes import EVENTS, NEVER, Engine, broken_off, running_nodes, status, steady, stream, whole
 from tests.live_bridge.schedulers import context as node_context
 

@@ -6,9 +6,8 @@ from pathlib import Path
 import openai
 import pytest
 
-from tests.live_bridge.api.test_openai_client import MESSAGES, as_vllm, user_of
-from tests.live_bridge.promises.test_money import at_rest, ids, owned
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, status, steady
+from tests.live_bridge.api.helpers import MESSAGES, as_vllm, user_of
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, at_rest, ids, owned, running_nodes, status, steady
 
 
 @pytest.mark.promise("R14")

@@ -1,19 +1,15 @@
 """The `openai` Python client, as users have it, gets from a node what it gets from the engine itself, over one hop and two."""
 
 import asyncio
-import json
 from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-from live_bridge.http.server import Response
-from live_bridge.http.types import Request
+from tests.live_bridge.api.helpers import MESSAGES, TOKENS, as_vllm, user_of
 from tests.live_bridge.real_nodes import (
     ALWAYS,
-    EVENTS,
-    JSON,
     NEVER,
     PATIENCE_S,
     Engine,
@@ -28,71 +24,8 @@ from tests.live_bridge.real_nodes import (
 if TYPE_CHECKING:  # it takes a second to load, which only these tests need wait for
     from openai import AsyncOpenAI
 
-MESSAGES = [{"role": "system", "content": "Kurz."}, {"role": "user", "content": [{"type": "text", "text": "Wie heißt du? 🙂"}]}]
 PARAMETERS = {"type": "object", "properties": {"q": {"type": "string"}}}
 TOOLS = [{"type": "function", "function": {"name": "look_up", "parameters": PARAMETERS}}]
-TOKENS = ("Ich", " heiße", " Ωλ🙂", "")
-USAGE = {"prompt_tokens": 9, "completion_tokens": 4, "total_tokens": 13, "prompt_tokens_details": None}
-
-
-def logprob(token: str) -> dict[str, Any]:
-    """Of a token of a chat, beside that of another."""
-    top = [{"token": token, "logprob": -0.25, "bytes": list(token.encode())}, {"token": " x", "logprob": -7.5, "bytes": None}]
-    return top[0] | {"top_logprobs": top}
-
-
-def chat_choice(asked: dict[str, Any], tokens: tuple[str, ...], part: bool) -> dict[str, Any]:
-    """What a choice of a chat says."""
-    content: dict[str, Any] = {"role": "assistant", "content": "".join(tokens)}
-    if "tools" in asked:
-        content["tool_calls"] = [
-            {"index": 0, "id": "c1", "type": "function", "function": {"name": "look_up", "arguments": '{"q":"Ω'}}
-        ]
-    logprobs = {"content": [logprob(token) for token in tokens], "refusal": None} if asked.get("logprobs") else None
-    return {"delta" if part else "message": content, "logprobs": logprobs}
-
-
-def text_choice(asked: dict[str, Any], tokens: tuple[str, ...]) -> dict[str, Any]:
-    """What a choice of a completion says."""
-    lists = {
-        "tokens": list(tokens),
-        "token_logprobs": [-0.25] * len(tokens),
-        "top_logprobs": None,
-        "text_offset": [0] * len(tokens),
-    }
-    return {"text": "".join(tokens), "logprobs": lists if asked.get("logprobs") else None}
-
-
-async def as_vllm(request: Request, response: Response) -> None:
-    """Answer a chat or a completion, whole or streamed, with all that was asked for, and say what was asked."""
-    asked, chat = json.loads(request.body), request.path.endswith("chat/completions")
-    head = {
-        "id": "cmpl-7",
-        "created": 1_790_000_000,
-        "model": asked["model"],
-        "object": "chat.completion" if chat else "text_completion",
-    }
-
-    def answer(tokens: tuple[str, ...], numbers: range, part: bool) -> dict[str, Any]:
-        content = chat_choice(asked, tokens, part) if chat else text_choice(asked, tokens)
-        choices = [{"index": k, "finish_reason": None if part and tokens[0] else "stop"} | content for k in numbers]
-        seen = {name: value for name, value in asked.items() if name != "stream_options"}  # the node asks for more
-        return head | {"choices": choices, "kv_transfer_params": None, "asked": seen}
-
-    numbers = range(asked.get("n") or 1)
-    if not asked.get("stream"):
-        more = [(b"x-request-id", b"of-the-engine"), (b"x-odd", b"\xe9")]
-        response.send(200, JSON + more, json.dumps(answer(TOKENS, numbers, part=False) | {"usage": USAGE}).encode())
-        return
-    head["object"] = "chat.completion.chunk" if chat else "text_completion"
-    events = [answer((token,), range(k, k + 1), part=True) for token in TOKENS for k in numbers]
-    if asked.get("stream_options"):
-        events.append(head | {"choices": [], "usage": USAGE})
-    response.start(200, EVENTS)
-    for event in events:
-        await response.write(b"data: " + json.dumps(event, ensure_ascii=False).encode() + b"\n\n")
-    await response.write(b"data: [DONE]\n\n")
-    response.end()
 
 
 class Ask(NamedTuple):
@@ -117,12 +50,6 @@ ASKS = [
     for ask in WHOLE
     for more in ({}, {"stream": True}, {"stream": True, "stream_options": {"include_usage": True}})
 ]
-
-
-def user_of(url: str) -> "AsyncOpenAI":
-    from openai import AsyncOpenAI
-
-    return AsyncOpenAI(base_url=f"{url}/v1", api_key="sk-secret", max_retries=0, timeout=PATIENCE_S)
 
 
 async def begin(user: "AsyncOpenAI", ask: Ask) -> Any:

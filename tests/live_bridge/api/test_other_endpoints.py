@@ -12,9 +12,8 @@ from openai import AsyncOpenAI
 from live_bridge.duels.coordinator import answer_text, question_text
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
-from tests.live_bridge.api.test_openai_client import user_of
-from tests.live_bridge.promises.test_streams import holds
-from tests.live_bridge.real_nodes import ALWAYS, EVENTS, JSON, NEVER, Engine, Script, running_nodes, steady
+from tests.live_bridge.api.helpers import user_of
+from tests.live_bridge.real_nodes import ALWAYS, EVENTS, JSON, NEVER, Engine, Script, holds, running_nodes, steady
 
 WORDS = ("Ich", " heiße", " .delta\n")
 TEXT = "".join(WORDS)

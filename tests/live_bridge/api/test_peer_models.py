@@ -11,7 +11,7 @@ import pytest
 
 from live_bridge.execution.request import PATHS, ROUTES, BadRequestError, RequestInfo
 from live_bridge.peers.models import ModelCatalog
-from tests.live_bridge.observability.test_status import Scene
+from tests.live_bridge.observability.helpers import Scene
 from tests.live_bridge.real_nodes import EVENTS, JSON, NEVER, Engine, running_nodes, status, steady, whole
 from tests.live_bridge.schedulers import context, runner_of, scheduler
 

@@ -6,53 +6,10 @@ from typing import Any
 
 import pytest
 
-from live_bridge.api.resume import ResumableWriter
-from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import ALL_USAGE, parse_request
-from live_bridge.execution.writers import StreamWriter
 from live_bridge.http.server import Response
-from live_bridge.http.types import ConnectionBroken, Request
-from tests.live_bridge.promises.test_streams import holds
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, broken_off, running_nodes, steady, stream
-
-
-class Sink:
-    """What the client gets."""
-
-    def __init__(self) -> None:
-        self.text, self.cuts, self.heads = b"", list[tuple[str, int]](), 0
-
-    async def head(self, *_: Any) -> None:
-        self.heads += 1
-
-    async def end(self) -> None: ...
-
-    async def write(self, chunk: bytes) -> None:
-        self.text += chunk
-
-    async def cut(self, code: str, tokens: int) -> None:
-        self.cuts.append((code, tokens))
-
-
-def job_of(path: str = "/v1/completions", **body: Any) -> InFlightRequest:
-    request = Request("POST", path, "", [], json.dumps({"stream": True, "max_tokens": 9, **body}).encode())
-    return InFlightRequest.of("r1", request, parse_request(request, 100, 0), 0.0)
-
-
-async def broken(job: InFlightRequest, *pieces: bytes) -> tuple[ResumableWriter, Sink]:
-    """An answer that breaks off after these pieces."""
-    sink = Sink()
-    writer = ResumableWriter(sink, job)  # type: ignore[arg-type]
-    await execution(writer, job, *pieces)
-    return writer, sink
-
-
-async def execution(writer: ResumableWriter, job: InFlightRequest, *pieces: bytes) -> None:
-    """Answer with these pieces, then fail."""
-    stream = StreamWriter(writer, job, lambda: 1.0, 200, [], ALL_USAGE)
-    for piece in pieces:
-        await stream.write(piece)
-    await stream.cut(ConnectionBroken("gone"))
+from live_bridge.http.types import Request
+from tests.live_bridge.api.helpers import broken, execution, job_of
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, broken_off, holds, running_nodes, steady, stream
 
 
 def event(**choice: Any) -> bytes:

@@ -22,8 +22,8 @@ from live_bridge.ledger.wallet import escrow_proof, verify_duel_result, verify_e
 from live_bridge.peers import directory
 from live_bridge.peers.delegation_server import offer_of, work_of
 from live_bridge.peers.signing import SignedRequest
-from tests.live_bridge.duels.test_coordinator import JUDGE, SIDES, cast
-from tests.live_bridge.ledger.test_wallet import ANN, ME, Scene, fought, play
+from tests.live_bridge.fake_peers import JUDGE, SIDES, cast
+from tests.live_bridge.ledger.wallets import ANN, ME, Scene, fought, play
 
 ODD: tuple[Any, ...] = (
     *(None, True, False, 0, -1, 1.5, 1e308, 2**63, 2**64 - 1, "", "x", "é", "0" * 64, "\0", "\n"),

@@ -8,7 +8,7 @@ from contextlib import redirect_stdout
 from live_bridge.config import node_settings
 from live_bridge.scheduler.event_log import read
 from live_bridge.tools.doctor import examine
-from tests.live_bridge.promises.test_policy import Users, log_of, reloaded, torn
+from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, torn
 from tests.live_bridge.real_nodes import calm, running_nodes
 from wwwserve.agents.policies.registry import POLICY_FILE, folder_of
 

@@ -13,8 +13,8 @@ from live_bridge import cli, hang_up, serve
 from live_bridge.config import AT_ONCE, CapacitySettings, TradeSettings
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
-from tests.live_bridge.engine.test_fleet import RELEASES, reach, switched
-from tests.live_bridge.promises.test_policy import log_of, reloaded, set_in
+from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in
+from tests.live_bridge.engine.helpers import RELEASES, reach, switched
 from tests.live_bridge.real_nodes import Engine, running_nodes
 from wwwserve.conf import flatten
 from wwwserve.reserve_model import SHIPPED

@@ -10,8 +10,8 @@ import pytest
 from live_bridge.config import node_settings
 from live_bridge.deployment import user_code
 from live_bridge.deployment.loading import load_deployment
+from tests.live_bridge.deployment.helpers import reloaded
 from tests.live_bridge.deployment.rollout import doctor, roll_out
-from tests.live_bridge.promises.test_policy import reloaded
 from tests.live_bridge.real_nodes import Engine, running_nodes
 from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, folder_of
 from wwwserve.reserve_model import ReserveModel, linear_rule

@@ -16,7 +16,6 @@ from live_bridge.duels.coordinator import DuelCoordinator, answer_text, delivery
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RequestInfo
-from live_bridge.identity import Identity
 from live_bridge.ledger.chain import refusal
 from live_bridge.ledger.transactions import LedgerDomain, Side, Vote
 from live_bridge.ledger.wallet import Escrow
@@ -33,6 +32,7 @@ from live_bridge.scheduler.events import (
     Tick,
 )
 from live_bridge.scheduler.runner import SchedulerRunner
+from tests.live_bridge.fake_peers import JUDGE, SIDES, cast
 from tests.live_bridge.schedulers import ALWAYS, CREDIT, PATIENT, STAKE, TERMS, context, news, runner_of, scheduler
 
 PEERS = ("ann", "ben", "cas", "dee", "eve")
@@ -271,17 +271,6 @@ def test_judges_read_the_question_and_both_answers_and_are_told_who_answered() -
         assert len(set(message["executors"])) == 2 and set(message["executors"]) <= set(PEERS)
         assert not message["id"].endswith(":copy") and message["id"].startswith("me.1.")
         assert (message["prompt_tokens"], message["remaining_s"]) == (4, DUEL_TTL_S)
-
-
-JUDGE = Identity(bytes(range(32)))
-SIDES = Side("aa" * 20, "h1", "11" * 32), Side("bb" * 20, "h2", "22" * 32)
-
-
-def cast(
-    verdict: str = "A", *, duel: str = "ab" * 20, network: str = "test", executors: tuple[str, str] | None = None
-) -> dict[str, Any]:
-    vote = Vote.cast(JUDGE, network, duel, *(executors or ("aa" * 20, "bb" * 20)), verdict)
-    return {"verdict": vote.verdict, "public": vote.public, "signature": vote.signature}
 
 
 def test_a_signed_vote_is_read() -> None:

@@ -12,9 +12,21 @@ from typing import Any
 import pytest
 
 from live_bridge.ledger.wallet import MICRO_S
-from tests.live_bridge.promises.test_lifecycle import entries
-from tests.live_bridge.promises.test_money import ids, owned
-from tests.live_bridge.real_nodes import ALWAYS, JSON, NEVER, PATIENCE_S, Engine, RunningNodes, Script, calm, running_nodes, stream
+from tests.live_bridge.real_nodes import (
+    ALWAYS,
+    JSON,
+    NEVER,
+    PATIENCE_S,
+    Engine,
+    RunningNodes,
+    Script,
+    calm,
+    entries,
+    ids,
+    owned,
+    running_nodes,
+    stream,
+)
 
 SHOWN = re.compile(r"<<ANSWER ([AB]) (\w+)>>\n.*?quality (\d+).*?\n<<END ANSWER \1 \2>>", re.DOTALL)
 ESCROW_TTL_S = 900.0

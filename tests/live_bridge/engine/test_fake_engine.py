@@ -13,8 +13,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.fake.engine import FAST_GAP_S, GAP_S, FakeEngine, Size, Submission
 from tests.live_bridge.engine.virtual_clock import run
-from tests.market.test_decoding import judged
-from tests.market.workload import Workload, draw, sizes
+from tests.market.workload import Workload, draw, judged, sizes
 from wwwserve.market.profile import EngineProfile
 
 CLOSE = 1e-9

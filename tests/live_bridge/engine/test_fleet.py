@@ -9,7 +9,7 @@ import random
 import re
 import signal
 import sys
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -26,57 +26,12 @@ from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from live_bridge.tools.doctor import examine
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.real_nodes import JSON, Engine, calm, running_nodes, stream
+from tests.live_bridge.engine.helpers import RELEASES, node_with, pids, reach, reports, switched
+from tests.live_bridge.real_nodes import JSON, Engine, stream
 from tests.live_bridge.schedulers import context, fail, runner_of, scheduler
 from wwwserve.conf import ConfigError
 
-RELEASES, KEEPS = "constant:4-2-0", "constant:4-2-4"
 SHARING = {"gpu": 0, "start_command": ["true"], "stop_command": ["true"]}
-
-
-@asynccontextmanager
-async def switched(folder, name, script=None, *, is_on=True):
-    """An engine that answers while a file exists; yields it, and its entry of `engines`."""
-    flag, engine = folder / f"{name}; on", Engine(script)
-
-    async def follow():
-        is_up = False
-        try:
-            while True:
-                if flag.exists() != is_up:
-                    await engine.begin() if (is_up := not is_up) else engine.end()
-                await asyncio.sleep(0.01)
-        finally:
-            if is_up:
-                engine.end()
-
-    engine.flag = flag
-    if is_on:
-        flag.touch()
-    task = asyncio.create_task(follow())
-    commands = {"start_command": ["touch", str(flag)], "stop_command": ["rm", "-f", str(flag)]}
-    try:
-        yield engine, {"name": name, "url": f"http://127.0.0.1:{engine.port}", **commands}
-    finally:
-        task.cancel()
-
-
-def node_with(folder, entries, policy=KEEPS, **settings):
-    engine = {"kind": "vllm", "metrics_interval_s": 0.2, "metrics_max_age_s": 30.0}
-    return running_nodes(
-        folder, [Engine()], calm()["terms"], policy=policy, last={"engine": engine, "engines": entries}, **settings
-    )
-
-
-async def reports(nodes):
-    return {engine["name"]: engine for engine in (await nodes.get("/status"))["engines"]}
-
-
-async def reach(nodes, **states):
-    async def is_reached():
-        return {name: engine["state"] for name, engine in (await reports(nodes)).items()} == states
-
-    await nodes.until(is_reached)
 
 
 def reload_engines(nodes, entries):
@@ -88,16 +43,6 @@ def reload_engines(nodes, entries):
 def launched(name, port):
     args = [sys.executable, "-m", "live_bridge", "fake-engine", "--profile", "h100_qwen3_8b", "--model", "m", "--port", port]
     return {"name": name, "url": f"http://127.0.0.1:{port}", "launch_command": args, "release": "stop"}
-
-
-def pids(port):
-    """Of the processes whose command names a port."""
-    found = []
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):
-            if f"--port\0{port}\0".encode() in path.read_bytes():
-                found.append(int(path.parent.name))
-    return found
 
 
 @pytest.mark.long

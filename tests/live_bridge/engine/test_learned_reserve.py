@@ -13,15 +13,14 @@ from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler import events as on
 from tests.live_bridge.engine.machines import Machine, virtual_node
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
-from tests.live_bridge.scheduler.test_reserve import Node
-from tests.live_bridge.schedulers import STAKE
+from tests.live_bridge.schedulers import STAKE, ReserveNode
 from wwwserve.conf import ConfigError
 from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.market.market_config import MICRO
 from wwwserve.reserve_model import ReserveModel, linear_rule
 
 
-class LearnedNode(Node):
+class LearnedNode(ReserveNode):
     """Its reserve is five times the load, so it runs where the formula would release."""
 
     def __init__(self, folder, bias=8.0):

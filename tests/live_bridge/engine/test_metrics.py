@@ -5,19 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from live_bridge.engine.metrics import BadMetricError, EngineLoad, MetricsError, MissingMetricError, read
+from tests.live_bridge.engine.helpers import VLLM, two_engines
 
 URL = "http://127.0.0.1:8101/metrics"
-VLLM = """\
-# HELP vllm:num_requests_running Number of requests in model execution batches.
-# TYPE vllm:num_requests_running gauge
-vllm:num_requests_running{engine="0",model_name="a/b"} 3.0
-# TYPE vllm:num_requests_waiting gauge
-vllm:num_requests_waiting{engine="0",model_name="a/b"} 7.0
-vllm:num_requests_waiting_by_reason{engine="0",model_name="a/b",reason="capacity"} 7.0
-vllm:kv_cache_usage_perc{engine="0",model_name="a/b"} 0.25
-vllm:cache_config_info{block_size="16",cache_dtype="auto",engine="0",num_gpu_blocks="2588"} 1.0
-python_gc_objects_collected_total{generation="0"} 9215.0
-"""
 SGLANG = """\
 sglang:num_running_reqs{engine_type="unified",model_name="m",pp_rank="0",tp_rank="0"} 5.0
 sglang:num_running_reqs{engine_type="unified",model_name="m",pp_rank="0",tp_rank="1"} 5.0
@@ -26,12 +16,6 @@ sglang:num_queue_reqs{model_name="m",priority="0",tp_rank="0"} 2
 sglang:token_usage{model_name="m",tp_rank="0"} 0.5
 sglang:max_total_num_tokens{model_name="m",tp_rank="0"} 160000
 """
-
-
-def two_engines(text: str) -> str:
-    """The exposition of two data-parallel engines: the second is four times as busy in requests, and half full."""
-    second = text.replace('engine="0"', 'engine="1"').replace(" 3.0", " 12.0").replace(" 7.0", " 28.0").replace(" 0.25", " 0.75")
-    return text + second
 
 
 def test_vllm_is_read() -> None:

@@ -16,7 +16,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.engine.test_metrics import VLLM, two_engines
+from tests.live_bridge.engine.helpers import VLLM, two_engines
 from tests.live_bridge.engine.virtual_clock import run
 
 PERIOD_S = 0.05

@@ -12,10 +12,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge.clock import Clock
-from live_bridge.config import node_settings
 from live_bridge.engine import pool
 from live_bridge.engine.client import EngineClient
-from live_bridge.engine.monitor import EngineMonitor, monitor_of
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
 from live_bridge.execution.conversations import BLOCK_BYTES
@@ -24,6 +23,7 @@ from live_bridge.execution.request import RequestInfo
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import ConnectFailed, Request
+from tests.live_bridge.engine.helpers import listing
 from tests.live_bridge.real_nodes import JSON, Engine, calm, running_nodes, status
 
 
@@ -41,17 +41,6 @@ def test_a_request_goes_to_the_engines_with_its_model_and_a_context_that_holds_i
         engine.models = {name: {"max_model_len": context} for name, context in models.items()}
     asked = [("a", 100), ("a", 5000), ("a", 99_999), ("a-legal", 100), ("b", 99_999), ("unlisted", 100), ("", 100)]
     assert [EnginePool(some).able(*request) for request in asked] == [(0, 1), (1,), (1,), (1,), (2,), (3,), ()]
-
-
-def listing(*entries: dict[str, Any]) -> EnginePool:
-    """A pool of engines, each from `models`, `kind` and its other settings."""
-    monitors = []
-    for number, entry in enumerate(entries):
-        models = entry.pop("models")
-        [settings] = node_settings(None, {"engines": [{"name": f"e{number}", "url": "http://engine"} | entry]}).per_engine()
-        monitors.append(monitor_of(settings, Mock(), "http://engine", Clock(), Mock()))
-        monitors[-1].settings, monitors[-1].models = settings, {model: {"id": model} for model in models}
-    return EnginePool(monitors)
 
 
 def test_aliases_and_untagged_names_lead_to_their_engine_unless_another_lists_them() -> None:

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS
-from tests.live_bridge.engine.test_fleet import RELEASES, node_with, reach, switched
+from tests.live_bridge.engine.helpers import RELEASES, node_with, reach, switched
 from tests.live_bridge.real_nodes import NEVER, Engine, calm, running_nodes
 
 

@@ -5,19 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from live_bridge.execution.attempt import NO_RETRY, SUCCESS, Attempt, Failure, failure_of
+from live_bridge.execution.attempt import NO_RETRY, SUCCESS, Attempt, Failure
 from live_bridge.execution.health import FAILING_S, Health
 from live_bridge.execution.retry import Action, Candidates, RequestTraits, RetryBudget, best_error, final_response, next_step
-
-
-def failed(executor, how, **fields):
-    """`how` is a Failure, a status, or 0 for no answer."""
-    attempt = Attempt(executor, **fields)
-    if how and isinstance(how, int):
-        attempt.fail(failure_of(how), "", how, (how, [], b"{}"))
-    else:
-        attempt.fail(how or Failure.ERROR)
-    return attempt
+from tests.live_bridge.api.helpers import failed
 
 
 def spent_budget():

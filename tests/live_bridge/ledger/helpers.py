@@ -10,10 +10,14 @@ from functools import cache
 from math import inf
 from typing import Any
 
+import orjson
+
 from live_bridge.config import load_terms
 from live_bridge.execution.framing import Deadline, Delivery, Encoder
 from live_bridge.identity import Identity
+from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.chain import TransactionReceipt
+from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.store import Store
 from live_bridge.ledger.transactions import (
@@ -28,6 +32,8 @@ from live_bridge.ledger.transactions import (
     Vote,
     duel_name,
 )
+from live_bridge.ledger.vouchers import WORK, Voucher
+from tests.live_bridge.serving import serving
 from wwwserve.market.market_config import MICRO, MarketConfig
 
 NETWORK = "test"
@@ -35,6 +41,7 @@ TERMS = load_terms("paper")
 LEDGER = Identity(b"L" * 32)
 DOMAIN = LedgerDomain(NETWORK, LEDGER.id)
 SECOND_US = 1_000_000
+DAY = "1970-01-12"
 
 
 @cache
@@ -177,3 +184,33 @@ async def refused(ledger: LocalLedger, signer: TransactionSigner, terms: Any) ->
 async def wealth(ledger: LocalLedger) -> int:
     """All money (micro-credits)."""
     return sum(sum(account) for account in (await ledger.accounts()).values())
+
+
+@asynccontextmanager
+async def reached(handler, patience_s: float = 60.0):
+    """Serve a ledger by `handler`, and reach it as another node does."""
+    async with serving(handler) as (client, url):
+        remote = await LedgerClient.connect(client, url, network=NETWORK, patience_s=patience_s)
+        try:
+            yield remote, client, url
+        finally:
+            await remote.close()
+
+
+def ledger_at(ledger, counts=None):
+    """Serve a ledger as it is."""
+    return reached(LedgerApi(ledger, (counts if counts is not None else []).append).handle)
+
+
+async def ask(client, method: str, url: str, body: bytes = b""):
+    """Status and JSON of an answer."""
+    reply = await client.request(method, url, [], body)
+    assert reply.header(b"content-type") == b"application/json"
+    return reply.status, orjson.loads(await reply.body(10**7))
+
+
+ANN, BOB, CAS = map(person, range(3))
+
+
+def voucher(total_micro, payer=ANN, payee=BOB, day=DAY, purpose=WORK, domain=DOMAIN):
+    return Voucher(payer.public.hex(), payee.id, day, purpose, total_micro, 1, "").signed_by(payer, domain)

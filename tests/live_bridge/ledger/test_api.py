@@ -4,7 +4,6 @@ import asyncio
 import signal
 import subprocess
 import sys
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import orjson
@@ -21,35 +20,13 @@ from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore, StoreError
 from live_bridge.ledger.transactions import Open, Pay, Stake, Transaction, TransactionSigner, encode
 from live_bridge.tools.local_cluster import reserve_ports
+from tests.live_bridge.ledger.helpers import ask, ledger_at, reached
 from tests.live_bridge.serving import serving
 from wwwserve.market.market_config import MICRO
 
 from .helpers import LEDGER, NETWORK, FakeWallClock, accepted, hold, ledger_on, opened, paid, person, refused, signers
 
 ROOT = Path(__file__).parents[3]
-
-
-@asynccontextmanager
-async def reached(handler, patience_s: float = 60.0):
-    """Serve a ledger by `handler`, and reach it as another node does."""
-    async with serving(handler) as (client, url):
-        remote = await LedgerClient.connect(client, url, network=NETWORK, patience_s=patience_s)
-        try:
-            yield remote, client, url
-        finally:
-            await remote.close()
-
-
-def ledger_at(ledger, counts=None):
-    """Serve a ledger as it is."""
-    return reached(LedgerApi(ledger, (counts if counts is not None else []).append).handle)
-
-
-async def ask(client, method: str, url: str, body: bytes = b""):
-    """Status and JSON of an answer."""
-    reply = await client.request(method, url, [], body)
-    assert reply.header(b"content-type") == b"application/json"
-    return reply.status, orjson.loads(await reply.body(10**7))
 
 
 @pytest.mark.long

@@ -15,6 +15,7 @@ from live_bridge.ledger.chain import Balances, ChainEntry, genesis_entry, hash_c
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Clear, Pay, Stake, Unstake, encode
+from tests.live_bridge.ledger.helpers import voucher
 from wwwserve.market.market_config import MICRO
 
 from .helpers import (
@@ -34,7 +35,6 @@ from .helpers import (
     person,
     signers,
 )
-from .test_vouchers import voucher
 
 PAID = 6
 """Place of ann's payment in the journal that `lively` writes."""

@@ -14,9 +14,9 @@ from live_bridge.ledger.client import PREFIX, read_view
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Pay, Stake, Unstake
 from live_bridge.trade.sale import UsedEscrows
+from tests.live_bridge.ledger.helpers import ask, ledger_at, reached
 
 from .helpers import SECOND_US, TERMS, FakeWallClock, accepted, ledger_on, opened
-from .test_api import ask, ledger_at, reached
 
 
 async def test_only_changed_accounts_are_told_whether_a_transaction_or_time_has_changed_them() -> None:

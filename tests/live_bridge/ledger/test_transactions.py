@@ -32,9 +32,9 @@ from live_bridge.ledger.transactions import (
     encode,
     transaction_id,
 )  # fmt: skip
+from tests.live_bridge.ledger.helpers import voucher
 
 from .helpers import DOMAIN, NETWORK, deadline, delivered, delivery, duel_of, hold, ledger_on, opened, paid, person, signers, vote
-from .test_vouchers import voucher
 
 ANN, BOB, CAT, DAN, EVE = signers(5)
 JSON = st.recursive(

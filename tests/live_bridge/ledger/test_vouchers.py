@@ -9,15 +9,22 @@ import pytest
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Clear, Pay, TransactionError, decode, decode_voucher, encode, validate
-from live_bridge.ledger.vouchers import FEE, WORK, PresentedVoucher, Voucher
-from tests.live_bridge.ledger.helpers import DOMAIN, FakeWallClock, accepted, ledger_on, opened, person, refused, signers
-
-ANN, BOB, CAS = map(person, range(3))
-DAY = "1970-01-12"
-
-
-def voucher(total_micro, payer=ANN, payee=BOB, day=DAY, purpose=WORK, domain=DOMAIN):
-    return Voucher(payer.public.hex(), payee.id, day, purpose, total_micro, 1, "").signed_by(payer, domain)
+from live_bridge.ledger.vouchers import FEE, PresentedVoucher
+from tests.live_bridge.ledger.helpers import (
+    ANN,
+    BOB,
+    CAS,
+    DAY,
+    DOMAIN,
+    FakeWallClock,
+    accepted,
+    ledger_on,
+    opened,
+    person,
+    refused,
+    signers,
+    voucher,
+)
 
 
 @pytest.mark.promise("T12", "M3")

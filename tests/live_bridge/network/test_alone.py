@@ -24,9 +24,8 @@ from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
-from tests.live_bridge.network.test_outage import run
-from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, Engine, RunningNodes, market_file, steady
-from tests.live_bridge.trade.test_real_nodes import REQUEST, answers
+from tests.live_bridge.network.helpers import run_command
+from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, REQUEST, Engine, RunningNodes, answers, market_file, steady
 
 TOKEN = Token("a" * 40, "a" * 40, "b" * 32, "127.0.0.1:1").encode()
 ANN, BOB, CAS = range(3)
@@ -184,20 +183,20 @@ async def test_a_member_joins_late_leaves_and_returns_from_another_network_with_
             assert await nodes.problems(BOB) == {"join"}
         await nodes.until(nodes.bob_buys)
         debt = f"it owes ann ({load(nodes.data_dirs[ANN] / 'node.key').id[:8]}) 0.0009 credits"
-        assert debt in await run(capsys, *leave_args)
+        assert debt in await run_command(capsys, *leave_args)
         assert "bob" not in await command(nodes.data_dirs[ANN], "list")
         assert await nodes.problems(BOB) == {"left"}
         assert (await nodes.ask(BOB, **REQUEST))[0] == 404
-        assert "0.000900" in await run(capsys, "statement", "--data-dir", nodes.data_dirs[BOB])
+        assert "0.000900" in await run_command(capsys, "statement", "--data-dir", nodes.data_dirs[BOB])
 
         await nodes.start(CAS, market=nodes.market, members={"address": f"127.0.0.1:{reserve_ports(1)[0]}"})
         await nodes.move_bob(CAS)
         await nodes.until(nodes.bob_buys)
         [archive] = nodes.data_dirs[BOB].glob("network-*")
-        assert "0.000900" in await run(capsys, "statement", "--data-dir", archive)
+        assert "0.000900" in await run_command(capsys, "statement", "--data-dir", archive)
         await nodes.tell(CAS, signal.SIGKILL)
-        assert "0.0009 credits" in await run(capsys, *leave_args)
+        assert "0.0009 credits" in await run_command(capsys, *leave_args)
 
         await nodes.move_bob(ANN)
         assert not await nodes.problems(BOB)
-        assert debt in await run(capsys, *leave_args)
+        assert debt in await run_command(capsys, *leave_args)

@@ -14,9 +14,7 @@ from live_bridge.scheduler.events import EngineConfigured
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.ledger.conftest import postgres  # noqa: F401 - a fixture
-from tests.live_bridge.peers.test_released import command  # noqa: F401 - a fixture
-from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, Engine, RunningNodes, market_file, steady
-from tests.live_bridge.trade.test_real_nodes import REQUEST, answers, settled
+from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, REQUEST, Engine, RunningNodes, answers, market_file, settled, steady
 
 KEEPER, ANN = range(2)
 

@@ -3,8 +3,7 @@
 import asyncio
 import errno
 import os
-import time
-from contextlib import AsyncExitStack, closing, nullcontext
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -17,7 +16,7 @@ from live_bridge.config import PROVIDER_POLICY, TERMS_FILE, load_terms, node_set
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import ConnectFailed, Request
-from live_bridge.identity import Identity, IdentityError, load
+from live_bridge.identity import IdentityError, load
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.network import handshake, link, relay, strangers
 from live_bridge.network.admin import Admin
@@ -25,57 +24,21 @@ from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.custody import LEDGER_KEY
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
 from live_bridge.network.joining import enrol
-from live_bridge.network.mesh import Mesh, locate
+from live_bridge.network.mesh import locate
 from live_bridge.network.releases import MemberReleases
 from live_bridge.network.roster import Member
 from live_bridge.observability.json_logs import redact
 from live_bridge.peers.delegation_client import EXECUTE
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.http.raw_sockets import until
+from tests.live_bridge.network.helpers import (
+    EVE,
+    Echo,
+    Members,
+    keep_logging,  # noqa: F401 - a fixture
+    send,
+)
 from wwwserve.conf import ConfigError, names
-
-EVE = Identity(b"e" * 32)
-
-
-@pytest.fixture(autouse=True)
-def keep_logging(monkeypatch) -> None:
-    monkeypatch.setattr("live_bridge.observability.json_logs.configure", Mock())
-
-
-class Echo(asyncio.Protocol):
-    def connection_made(self, transport) -> None:
-        self.data_received = transport.write
-
-
-class Members(AsyncExitStack):
-    def __init__(self, folder: Path) -> None:
-        super().__init__()
-        self.folder, self.keeper = folder, None
-
-    def invite(self, valid_s: float = 600.0):
-        return self.keeper.invites.issue(self.keeper.roster, time.time(), valid_s)
-
-    async def add(self, name: str, token: str = "", *, is_public: bool = False, relay_mbps: float = 100, **more) -> Mesh:
-        address = f"127.0.0.1:{reserve_ports(1)[0]}" if is_public or not self.keeper else None
-        values = {"data_dir": str(self.folder / name), "members.address": address, "members.relay_mbps": relay_mbps}
-        settings = node_settings(None, values | more | {"join": [token or self.invite().encode()] if self.keeper else []})
-        await enrol(settings)
-        mesh = Mesh(settings, load(self.folder / name / "node.key"), lambda _: Echo(), Mock(), Mock())
-        self.push_async_callback(mesh.close)
-        await mesh.listen(address)
-        await mesh.keep_relays()
-        self.keeper = self.keeper or mesh
-        return mesh
-
-
-def send(over: link.Link, data: bytes) -> asyncio.StreamReader:
-    reader = asyncio.StreamReader()
-    over.open(
-        link.HTTP,
-        Mock(connection_made=reader.set_transport, data_received=reader.feed_data, connection_lost=lambda _: reader.feed_eof()),
-    )
-    reader._transport.write(data)
-    return reader
 
 
 async def test_a_bad_token_is_refused_in_one_line_and_creates_nothing(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ from dataclasses import replace
 
 import pytest
 
-from live_bridge.cli import main
 from live_bridge.control import command
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import load
@@ -18,8 +17,8 @@ from live_bridge.network.roster import Roster
 from live_bridge.tools.local_cluster import node, reserve_ports
 from live_bridge.trade.books import Books
 from tests.live_bridge.forked_nodes import ForkedCluster
-from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, Engine, RunningNodes, market_file, steady
-from tests.live_bridge.trade.test_real_nodes import REQUEST, answers
+from tests.live_bridge.network.helpers import run_command
+from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, REQUEST, Engine, RunningNodes, answers, market_file, steady
 
 pytestmark = pytest.mark.e2e
 KEEPER, SELLER, BUYER = range(3)
@@ -42,11 +41,6 @@ class Members(RunningNodes):
         return sum(accounts[self.identity(SELLER).id]) == self.genesis.endowment_micro + micro
 
 
-async def run(capsys, *args):
-    assert await asyncio.to_thread(main, [*map(str, args)]) == 0, capsys.readouterr()
-    return "".join(capsys.readouterr())
-
-
 @asynccontextmanager
 async def network(folder, capsys):
     """Three members with addresses. FOLDER/backup holds the keeper as it was before the buyer joined."""
@@ -57,7 +51,7 @@ async def network(folder, capsys):
         members, folders = [], []
         for at, name in enumerate(("keeper", "seller", "buyer")):
             if at == BUYER:
-                await run(capsys, "ledger", "backup", folders[KEEPER], folder / "backup")
+                await run_command(capsys, "ledger", "backup", folders[KEEPER], folder / "backup")
             engine = await stack.enter_async_context(Engine(answers(), "m" if at == SELLER else name))
             port, public = reserve_ports(2)
             values = {
@@ -92,7 +86,7 @@ async def test_members_restart_and_trade_while_the_keeper_is_frozen(tmp_path, ca
                     (("ledger", "settle", "--data-dir"), "777.000000"),
                     (("ledger", "audit"), "3 accounts"),
                 ):
-                    output = await run(capsys, *args, folder)
+                    output = await run_command(capsys, *args, folder)
                     assert expected in output and " s old" in output
                 if is_running:
                     assert await nodes.metric("wwwserve_credit_line", BUYER) == 777
@@ -104,7 +98,7 @@ async def test_members_restart_and_trade_while_the_keeper_is_frozen(tmp_path, ca
 
 async def test_reports_and_backups_include_the_last_purchase_or_say_what_they_lack(tmp_path, capsys):
     async def earned_micro(where):
-        output = await run(capsys, "ledger", "accounts", where)
+        output = await run_command(capsys, "ledger", "accounts", where)
         [row] = [line.split()[1:] for line in output.splitlines() if line.startswith(nodes.identity(SELLER).id)]
         return round(1e6 * sum(map(float, row))) - nodes.genesis.endowment_micro
 
@@ -113,13 +107,13 @@ async def test_reports_and_backups_include_the_last_purchase_or_say_what_they_la
         for count, where in enumerate([nodes.urls[KEEPER], nodes.data_dirs[BUYER], *backups], 1):
             await nodes.until(nodes.buys)
             if where in backups:
-                assert "not included" not in await run(capsys, "ledger", "backup", backups[where], where)
+                assert "not included" not in await run_command(capsys, "ledger", "backup", backups[where], where)
             assert await earned_micro(where) == count * PRICE_MICRO
 
         await nodes.tell(BUYER, signal.SIGKILL)
         for args in ("accounts", nodes.urls[SELLER]), ("audit", nodes.urls[KEEPER]), ("backup", nodes.data_dirs[KEEPER], tmp_path):
-            assert "vouchers that only buyer" in await run(capsys, "ledger", *args)
-        assert "not included" in await run(capsys, "ledger", "accounts", nodes.data_dirs[BUYER])
+            assert "vouchers that only buyer" in await run_command(capsys, "ledger", *args)
+        assert "not included" in await run_command(capsys, "ledger", "accounts", nodes.data_dirs[BUYER])
 
 
 async def test_members_accept_a_restored_keeper_and_clear_again(tmp_path, capsys):
@@ -147,7 +141,7 @@ async def test_removal_collects_vouchers_and_later_ones_need_approval(tmp_path, 
         remove = "members", "remove", nodes.identity(BUYER).id, "--data-dir", nodes.data_dirs[KEEPER]
         await nodes.until(nodes.buys)
         await nodes.until(signed_tabs)
-        assert "still owes 0.0009 " in await run(capsys, *remove)
+        assert "still owes 0.0009 " in await run_command(capsys, *remove)
 
         await nodes.tell(SELLER, signal.SIGTERM)
         [tab] = await signed_tabs()
@@ -155,7 +149,7 @@ async def test_removal_collects_vouchers_and_later_ones_need_approval(tmp_path, 
         with closing(Books(nodes.data_dirs[SELLER])) as books:
             assert books.save_tab(domain.ledger, tab)
         await nodes.revive(SELLER)
-        assert "a total of 0.005 credits to seller" in await run(capsys, *remove)
+        assert "a total of 0.005 credits to seller" in await run_command(capsys, *remove)
         assert await nodes.is_paid()
-        assert "approved: 1, waiting: 0" in await run(capsys, *remove, "--force")
+        assert "approved: 1, waiting: 0" in await run_command(capsys, *remove, "--force")
         assert await nodes.is_paid(5000)

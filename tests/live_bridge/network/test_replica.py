@@ -7,6 +7,7 @@ import pytest
 
 from live_bridge.cli import main
 from live_bridge.config import load_terms
+from live_bridge.identity import Identity
 from live_bridge.ledger.audit import AuditFailure
 from live_bridge.ledger.chain import NOTHING, genesis_entry, hash_chained, make_genesis
 from live_bridge.ledger.copies import SECOND_FILE, copy_path, sync_file
@@ -17,7 +18,8 @@ from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Hold, Open, Pay, TransactionSigner, check
 from live_bridge.network.replica import DivergedError, Replica, catch_up
 from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, opened
-from tests.live_bridge.network.test_roster import ANN, BOB, EVE
+
+ANN, BOB, EVE = (Identity(bytes([k]) * 32) for k in range(3))
 
 
 @pytest.mark.parametrize("page", [2, 3, 500])

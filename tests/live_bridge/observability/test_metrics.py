@@ -9,17 +9,11 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from live_bridge.observability.metrics import ABANDONED, ANSWERS, FAILURES, OUTCOMES, GaugeValues, NodeMetrics, Usage
+from tests.live_bridge.observability.helpers import IDLE, samples
 
-IDLE = GaugeValues(in_flight=0, queued=0, credit_micro=0, stake_micro=0, peers={})
 ROOT = Path(__file__).parents[3]
 DASHBOARD = ROOT / "deploy" / "grafana.json"
 FUNCTIONS = set("sum rate increase histogram_quantile max min avg by le clamp_max clamp_min vector or and on without".split())
-
-
-def samples(metrics, levels=IDLE):
-    """Everything that is shown: (name, labels...) -> value."""
-    families = text_string_to_metric_families(metrics.render(levels).decode())
-    return {(one.name, *sorted(one.labels.items())): one.value for family in families for one in family.samples}
 
 
 def moved(metrics, action):

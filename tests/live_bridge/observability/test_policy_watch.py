@@ -7,12 +7,12 @@ from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy
 from live_bridge.scheduler.view import SchedulerView
-from tests.agents.test_input_drift import policy_with_ranges
-from tests.live_bridge.observability.test_metrics import samples
-from tests.live_bridge.scheduler.test_reserve import Node
+from tests.agents.stand_ins import policy_with_ranges
+from tests.live_bridge.observability.helpers import samples
+from tests.live_bridge.schedulers import ReserveNode
 
 
-class WatchedNode(Node):
+class WatchedNode(ReserveNode):
     def __init__(self, policy):
         super().__init__()
         self.policy = load_policy(policy, 5.0, 0)

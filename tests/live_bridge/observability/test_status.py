@@ -2,41 +2,20 @@
 
 import json
 from dataclasses import asdict
-from typing import Any
 
 import pytest
 
-from live_bridge.clock import Clock
 from live_bridge.identity import Identity
-from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.outlook import TradeOutlook
-from live_bridge.observability.status import History, NodeStatus
-from live_bridge.peers.directory import Bounds, PeerDirectory, PeerRecord, sign, write
+from live_bridge.peers.directory import PeerRecord, sign, write
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
-from tests.live_bridge.dashboard_demo import FakeClock
-from tests.live_bridge.schedulers import CREDIT, NEVER, PATIENT, PEERS, STAKE, news, runner_of, scheduler
+from live_bridge.scheduler.policy_runner import PolicyDecision
+from tests.live_bridge.observability.helpers import Scene
+from tests.live_bridge.schedulers import CREDIT, NEVER, PATIENT, PEERS, STAKE, news
 from wwwserve.market import membership
 
 ANN = Identity(b"a" * 32)
 SLO_S = 200.0
-
-
-class Scene:
-    """A scheduler that knows three peers, and what the node shows of it."""
-
-    def __init__(self, policy: str = "constant:4-4-2", **changes: Any) -> None:
-        self.time = FakeClock()
-        self.runner = runner_of(scheduler(**changes), Clock(1.0, self.time.now))
-        self.metrics = NodeMetrics()
-        self.recent = History(self.time.now)
-        self.directory = PeerDirectory("me", "test", Bounds(10, 1e9, 0.0), lambda _: None, lambda _: True, lambda _: None)
-        self.node_status = NodeStatus(self.runner, self.directory, PolicyRunner(policy, 5.0), self.recent, self.metrics, "berlin")
-
-    def arrive(self, *ids: str) -> None:
-        for one in ids:
-            self.node_status.arrived()
-            self.runner.dispatch(on.RequestArrived(one, PATIENT, 100, 50))
 
 
 def test_a_node_that_has_just_begun_shows_zeros() -> None:

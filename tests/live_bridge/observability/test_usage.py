@@ -8,7 +8,7 @@ import pytest
 
 from live_bridge.cli import main as command
 from live_bridge.observability.metrics import MOST_MODELS, NodeMetrics, Usage
-from tests.live_bridge.observability.test_metrics import IDLE
+from tests.live_bridge.observability.helpers import IDLE
 from tests.live_bridge.real_nodes import NEVER, Engine, running_nodes, steady
 
 

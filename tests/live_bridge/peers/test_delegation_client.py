@@ -15,7 +15,6 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import ALL_USAGE, RequestInfo
 from live_bridge.execution.writers import StreamWriter
 from live_bridge.http.types import Headers
-from live_bridge.identity import Identity
 from live_bridge.ledger.chain import refusal
 from live_bridge.ledger.transactions import LedgerDomain
 from live_bridge.ledger.wallet import Escrow
@@ -24,9 +23,9 @@ from live_bridge.peers.client import PeerUnavailableError
 from live_bridge.peers.delegation_client import CANCEL, OFFER, DelegationClient, PeerResponse
 from live_bridge.peers.delegation_server import DelegationServer, FrameWriter, Offer
 from live_bridge.scheduler.events import OfferAnswered
+from tests.live_bridge.fake_peers import PEER, RecordingWriter
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, SLO_S, TERMS, context, memory_books, runner_of, scheduler
 
-PEER = Identity(b"p" * 32)
 NASTY: Headers = [
     (b"set-cookie", b"session=stolen"),
     (b"x-served-by", b"somebody"),
@@ -49,31 +48,6 @@ NASTY: Headers = [
 
 def a_job() -> InFlightRequest:
     return InFlightRequest("me.1.1", "/v1/completions", [], b"{}", RequestInfo(4, 8, stream=True, model="", most=8, tier=0), 0.0)
-
-
-class RecordingWriter:
-    """A user who keeps what comes."""
-
-    def __init__(self) -> None:
-        self.heads: list[tuple[int, Headers]] = []
-        self.body = b""
-        self.ends: list[Any] = []
-
-    async def whole(self, status: int, headers: Headers, body: bytes) -> None:
-        self.heads.append((status, headers))
-        self.body += body
-
-    async def head(self, status: int, headers: Headers) -> None:
-        self.heads.append((status, headers))
-
-    async def write(self, chunk: bytes) -> None:
-        self.body += chunk
-
-    async def end(self) -> None:
-        self.ends.append("end")
-
-    async def cut(self, code: str, tokens: int) -> None:
-        self.ends.append((code, tokens))
 
 
 class Pieces:

@@ -3,7 +3,6 @@
 import hashlib
 import random
 import tracemalloc
-from collections.abc import Iterator
 from dataclasses import replace
 
 import orjson
@@ -30,6 +29,7 @@ from live_bridge.execution.framing import (
     billable_tokens,
 )
 from live_bridge.identity import Identity
+from tests.live_bridge.streams import cuts
 
 NET, HOLD = "test", "hold-1"
 EXECUTOR, OTHER = Identity(bytes([1]) * 32), Identity(bytes([2]) * 32)
@@ -55,14 +55,6 @@ def decoder(most_bytes: int = 1 << 20) -> Decoder:
 def answer(pieces: list[bytes], tokens: int = 7, by: Encoder | None = None) -> bytes:
     by = by or encoder()
     return by.head(200, HEADERS) + b"".join([by.data(piece) for piece in pieces]) + by.end(tokens)
-
-
-def cuts(raw: bytes, sizes: Iterator[int]) -> Iterator[bytes]:
-    at = 0
-    while at < len(raw):
-        size = next(sizes)
-        yield raw[at : at + size]
-        at += size
 
 
 def whole(frames: list[Frame]) -> bytes:

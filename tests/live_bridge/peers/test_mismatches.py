@@ -14,7 +14,7 @@ from live_bridge.peers.client import AddressPolicy, ClockError, PeerClient
 from live_bridge.peers.directory import pack
 from live_bridge.peers.signing import MessageSigner
 from live_bridge.trade.asks import PostedPrices
-from tests.live_bridge.peers.test_gossip import Member, rounds
+from tests.live_bridge.peers.members import Member, rounds
 from tests.live_bridge.serving import serving
 
 TERMS = load_terms("quotes")

@@ -19,8 +19,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from live_bridge.scheduler.user_quote import register
-from tests.live_bridge.fake_peers import BODY
-from tests.live_bridge.peers.test_delegation_client import PEER
+from tests.live_bridge.fake_peers import BODY, PEER
 from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, steady
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
 from wwwserve.market.forecast import forecast_output

@@ -1,27 +1,16 @@
 """A request that one engine refuses goes to another, and the node remembers what a seller cannot do."""
 
-import json
 import time
 
 import pytest
 
-from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import parse_request
 from live_bridge.execution.retry import MAX_REFUSALS
-from live_bridge.http.types import Request
 from live_bridge.peers.refusals import UNABLE_S, UNAVAILABLE_S, Refusals, Search
-from tests.live_bridge.execution.test_retry import failed
-from tests.live_bridge.real_nodes import ALWAYS, EVENTS, NEVER, Engine, running_nodes, status, steady, stream, whole
+from tests.live_bridge.api.helpers import TOOLS, error_event, failed, job_with
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, status, steady, stream, whole
 
-TOOLS = {"tools": [{"type": "function", "function": {"name": "look_up"}}]}
 IMAGE = {"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:image/png;base64,AA"}}]}]}
 FAILED = 'wwwserve_requests_total{outcome="failed"}'
-
-
-def job_with(fields):
-    body = {"model": "m", "messages": [{"role": "user", "content": "hi"}], "max_tokens": 500} | fields
-    request = Request("POST", "/v1/chat/completions", "", [], json.dumps(body).encode())
-    return InFlightRequest.of("r", request, parse_request(request, 100, 0), 0.0)
 
 
 @pytest.mark.parametrize(("code", "span_s"), [(400, UNABLE_S), (429, UNAVAILABLE_S)])
@@ -43,10 +32,6 @@ def test_a_search_is_bounded_and_asks_avoided_sellers_last():
     while candidates := search.candidates("abcdefgh"):
         search.attempts.append(failed(candidates[0], 400))
     assert len(search.refused) == MAX_REFUSALS and "a" not in search.refused
-
-
-async def error_event(request, response):
-    response.send(200, EVENTS, b'data: {"error": {"message": "no parser", "code": 400}}\n\ndata: [DONE]\n\n')
 
 
 @pytest.mark.e2e

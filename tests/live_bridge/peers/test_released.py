@@ -3,7 +3,6 @@
 import asyncio
 import json
 import subprocess
-import sys
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -14,34 +13,25 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import COMMAND, ForkedCluster
-from tests.live_bridge.promises.test_money import PRICE, at_rest, ids, owned
 from tests.live_bridge.real_nodes import (
     ALWAYS,
     NEVER,
     PATIENCE_S,
+    PRICE,
     Engine,
     RunningNodes,
+    at_rest,
+    ids,
     market_file,
+    owned,
     running_nodes,
     status,
     steady,
     stream,
 )
-from tests.upgrade.revisions import LAST_RELEASE, UnknownRevisionError, export
+from tests.upgrade.revisions import LAST_RELEASE
 
 pytestmark = pytest.mark.e2e
-
-
-@pytest.fixture(
-    scope="module", params=["2a9b608", "6e62315", pytest.param("067561d", marks=pytest.mark.slow), "8ddb45e", LAST_RELEASE]
-)
-def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
-    """Start a node of the released version."""
-    try:
-        folder = export(request.param, tmp_path_factory.mktemp("released"))
-    except UnknownRevisionError as error:
-        pytest.skip(str(error))
-    return "env", "-C", str(folder), sys.executable, "-m", "live_bridge"
 
 
 @pytest.mark.parametrize("asked", [0, 1], ids=["today's", "released"])

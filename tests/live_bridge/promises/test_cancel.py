@@ -1,7 +1,6 @@
 """R2: a user who leaves takes nothing with him: the engine stops, money comes back, nothing is counted as under way any more."""
 
 import asyncio
-import json
 import random
 import statistics
 import time
@@ -11,25 +10,29 @@ from typing import Any
 
 import pytest
 
-from live_bridge.http.client import HttpClient
 from live_bridge.peers.delegation_server import RESERVATION_S
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
-from tests.live_bridge.promises.test_streams import holds
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, silent, steady, stream
+from tests.live_bridge.real_nodes import (
+    ALWAYS,
+    NEVER,
+    PATIENCE_S,
+    Engine,
+    RunningNodes,
+    asking,
+    holds,
+    queued,
+    running_nodes,
+    silent,
+    steady,
+    stream,
+)
 
 EACH = 5
 """Cancels of one kind and distance."""
 HOP_S = 0.1
 OPEN = 0
 CANCELS = 1000
-
-
-def asking(nodes: RunningNodes, at: int, client: HttpClient | None = None) -> asyncio.Task[Any]:
-    """Begin to ask node `at` for a stream."""
-    body = json.dumps({"prompt": "hello", "stream": True, "max_tokens": 8}).encode()
-    url = nodes.urls[at] + "/v1/completions"
-    return asyncio.create_task((client or nodes.client).request("POST", url, [], body))
 
 
 async def leave(task: asyncio.Task[Any]) -> None:
@@ -74,11 +77,6 @@ async def in_the_queue(nodes: RunningNodes, engine: Engine, at: int) -> float:
     await nodes.until(lambda: queued(nodes, 1, 0))
     assert len(engine.asked) == asked
     return time.perf_counter() - began
-
-
-async def queued(nodes: RunningNodes, at: int, count: int) -> bool:
-    """Whether so many requests wait at node `at`."""
-    return bool((await nodes.get("/status", at))["totals"]["queued"] == count)
 
 
 async def busy(nodes: RunningNodes, engine: Engine) -> list[asyncio.Task[Any]]:

@@ -11,17 +11,18 @@ import pytest
 
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
-from tests.live_bridge.promises.test_money import PRICE, at_rest
-from tests.live_bridge.promises.test_streams import holds
 from tests.live_bridge.real_nodes import (
     ALWAYS,
     EVENTS,
     JSON,
     NEVER,
+    PRICE,
     Engine,
     RunningNodes,
     Script,
+    at_rest,
     broken_off,
+    holds,
     origin_and_executor,
     running_nodes,
     silent,

@@ -18,19 +18,20 @@ from live_bridge.http.types import Headers, Request
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from tests.live_bridge.buggy_node import BUGS
-from tests.live_bridge.promises.test_money import PRICE, at_rest
-from tests.live_bridge.promises.test_streams import holds
 from tests.live_bridge.real_nodes import (
     ALWAYS,
     JSON,
     NEVER,
     PATIENCE_S,
+    PRICE,
     Engine,
     RunningNodes,
     Script,
+    at_rest,
     broken_off,
     calm,
     hang_up,
+    holds,
     origin_and_executor,
     running_nodes,
     silent,

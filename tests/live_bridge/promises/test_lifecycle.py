@@ -1,7 +1,6 @@
 """A node's life: engines, ledgers and nodes that are killed and come back, and a node that leaves; no request is lost meanwhile."""
 
 import asyncio
-import json
 import os
 import random
 import signal
@@ -15,11 +14,9 @@ import pytest
 
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.audit import audit_store
-from live_bridge.ledger.chain import from_json
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.promises.test_money import ids
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, running_nodes, steady, stream
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, entries, ids, running_nodes, steady, stream
 
 pytestmark = pytest.mark.e2e
 
@@ -109,14 +106,6 @@ class KillableEngine:
         if self._process is not None and self._process.returncode is None:
             self._process.kill()
             await self._process.wait()
-
-
-async def entries(nodes: RunningNodes) -> list[tuple[Any, dict[str, Any]]]:
-    """The ledger's journal: entries, and the transaction of each."""
-    found: list[Any] = []
-    while page := (await nodes.get(f"/ledger/v1/entries?from={len(found)}"))["entries"]:
-        found += [from_json(each) for each in page]
-    return [(entry, json.loads(entry.body)) for entry in found]
 
 
 async def nothing_is_paid_twice(nodes: RunningNodes) -> int:

@@ -10,18 +10,12 @@ import pytest
 
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
-from tests.live_bridge.promises.test_cancel import asking, queued
-from tests.live_bridge.real_nodes import EVENTS, Engine, RunningNodes, running_nodes, silent, stream
+from tests.live_bridge.engine.helpers import metrics_of
+from tests.live_bridge.real_nodes import EVENTS, Engine, RunningNodes, asking, queued, running_nodes, silent, stream
 
 AGE = "wwwserve_engine_metrics_age_seconds"
 STALE_S = 1.0
 OLD = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:gpu_cache_usage_perc 0.0\n"
-
-
-def metrics_of(running: object, waiting: object, usage: object = 0.0) -> Callable[[], str]:
-    """What vLLM exports."""
-    lines = (("num_requests_running", running), ("num_requests_waiting", waiting), ("kv_cache_usage_perc", usage))
-    return lambda: "".join(f'vllm:{name}{{model_name="m"}} {value}\n' for name, value in lines)
 
 
 def metrics_of_two(waiting: tuple[int, int]) -> Callable[[], str]:

@@ -11,14 +11,17 @@ import pytest
 from live_bridge.duels.coordinator import JUDGE
 from live_bridge.peers.delegation_client import CANCEL, OFFER
 from tests.live_bridge.fake_peers import Outsider
-from tests.live_bridge.promises.test_streams import holds
 from tests.live_bridge.real_nodes import (
+    PRICE,
     Engine,
-    RunningNodes,
     Script,
+    at_rest,
     broken_off,
     hang_up,
+    holds,
+    ids,
     origin_and_executor,
+    owned,
     running_nodes,
     status,
     steady,
@@ -26,25 +29,8 @@ from tests.live_bridge.real_nodes import (
     whole,
 )
 
-PRICE = 1_000_000
-"""At once: at most 5 ms on a quiet machine, and more beside other tests."""
 DISPUTES = 'wwwserve_peer_messages_rejected_total{reason="token_dispute"}'
 EXECUTOR = 1
-
-
-async def owned(nodes: RunningNodes) -> dict[str, int]:
-    """What each account owns, by the ledger (micro-credits), wherever in it."""
-    accounts = (await nodes.get("/ledger/v1/accounts"))["accounts"]
-    return {owner: sum(held) for owner, held in accounts.items()}
-
-
-async def ids(nodes: RunningNodes) -> list[str]:
-    return [(await nodes.get("/status", at))["id"] for at in range(len(nodes.urls))]
-
-
-async def at_rest(nodes: RunningNodes) -> bool:
-    states = [await nodes.get("/status", at) for at in range(len(nodes.urls))]
-    return all(state["totals"]["in_flight"] == state["balances"]["escrow"] == 0 for state in states)
 
 
 @pytest.mark.promise("M7")

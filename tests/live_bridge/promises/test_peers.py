@@ -13,14 +13,16 @@ from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.peers.delegation_client import CANCEL, EXECUTE, OFFER
 from live_bridge.peers.gossip import GOSSIP
 from tests.live_bridge.fake_peers import BODY, Outsider
-from tests.live_bridge.promises.test_money import PRICE, at_rest, ids
-from tests.live_bridge.promises.test_streams import holds
 from tests.live_bridge.real_nodes import (
     ALWAYS,
     NEVER,
     PATIENCE_S,
+    PRICE,
     Engine,
     RunningNodes,
+    at_rest,
+    holds,
+    ids,
     origin_and_executor,
     running_nodes,
     steady,

@@ -1,23 +1,21 @@
 """What steers a node: swapped under load, failing in service, or made to do harm; no request is the worse for it."""
 
-import asyncio
 import json
 import os
 import re
 import signal
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from live_bridge.scheduler import policy_runner
 from live_bridge.scheduler.policy_runner import load_policy
 from tests.live_bridge import policies
+from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, set_in, torn
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, RunningNodes, calm, running_nodes
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError
 
@@ -36,30 +34,6 @@ FORBIDDEN = set(
 )
 
 
-class Users:
-    """Users who ask a node all the time."""
-
-    def __init__(self, nodes: RunningNodes, count: int = 2) -> None:
-        self.place = nodes
-        self.codes: Counter[int | str] = Counter()
-        self.slowest_s = 0.0
-        self._tasks = [asyncio.create_task(self._ask_forever()) for _ in range(count)]
-
-    async def _ask_forever(self) -> None:
-        while True:
-            began_s = time.monotonic()
-            code, _, _ = await self.place.ask(0)
-            self.codes[code] += 1
-            self.slowest_s = max(self.slowest_s, time.monotonic() - began_s)
-            await asyncio.sleep(0.05)
-
-    async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        for outcome in await asyncio.gather(*self._tasks, return_exceptions=True):
-            assert isinstance(outcome, asyncio.CancelledError), outcome
-
-
 async def snapshot(nodes: RunningNodes) -> dict[str, Any]:
     """What the live page is told."""
     with await nodes.client.request("GET", nodes.urls[0] + "/dashboard/events", first_byte_timeout_s=PATIENCE_S) as reply:
@@ -70,37 +44,6 @@ async def snapshot(nodes: RunningNodes) -> dict[str, Any]:
             if found:
                 return dict(json.loads(found[1]))
     raise AssertionError(f"the page was told nothing: {raw[:200]!r}")
-
-
-def log_of(nodes: RunningNodes) -> list[dict[str, Any]]:
-    """What a node has logged."""
-    return [json.loads(line) for line in (nodes.data_dirs[0].parent / "output.log").read_text().splitlines()]
-
-
-async def reloaded(nodes: RunningNodes, result: str, change: Callable[[], Any]) -> None:
-    """Change something, have the node read it, and wait until it has, with the `result` that is expected."""
-    counted = {each: await nodes.metric(f'wwwserve_config_reloads_total{{result="{each}"}}') for each in ("success", "rejected")}
-    change()
-    os.kill(nodes.cluster.pids()["n0"], signal.SIGHUP)
-
-    async def read() -> bool:
-        now = {each: await nodes.metric(f'wwwserve_config_reloads_total{{result="{each}"}}') for each in counted}
-        assert now == counted or now == counted | {result: counted[result] + 1}, f"must be {result}"
-        return now != counted
-
-    await nodes.until(read)
-
-
-def set_in(config: Path, **changes: Any) -> None:
-    """Change settings in a node's file."""
-    values = yaml.safe_load(config.read_text())
-    config.write_text(yaml.safe_dump(values | changes))
-
-
-def torn(folder: Path) -> None:
-    """Leave half of a policy, as a copy does that is under way."""
-    path = folder / POLICY_FILE
-    path.write_bytes(path.read_bytes()[:200])
 
 
 SWAPS = 12

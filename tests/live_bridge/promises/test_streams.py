@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import sqlite3
 import time
 from collections import Counter
 from pathlib import Path
@@ -14,7 +13,18 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RESPONSES, RequestInfo
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
-from tests.live_bridge.real_nodes import ALWAYS, EVENTS, NEVER, PATIENCE_S, Engine, RunningNodes, Script, running_nodes, steady
+from tests.live_bridge.real_nodes import (
+    ALWAYS,
+    EVENTS,
+    NEVER,
+    PATIENCE_S,
+    Engine,
+    RunningNodes,
+    Script,
+    holds,
+    running_nodes,
+    steady,
+)
 from tests.live_bridge.streams import LONG, by_seed, made
 
 NEAR, FAR = range(10), range(10, 30)
@@ -44,14 +54,6 @@ async def compare(nodes: RunningNodes, at: int, seeds: range) -> list[int]:
         for _ in range(AT_ONCE):
             users.create_task(user())
     return wrong
-
-
-def holds(data_dir: Path) -> list[tuple[int, int, int, int]]:
-    """What a founder's ledger has set aside: (micro-credits held, paid, tokens, state), once its node has stopped."""
-    with sqlite3.connect(data_dir / "ledger.sqlite") as file:
-        rows = file.execute("SELECT held_micro, paid_micro, tokens, state FROM holds").fetchall()
-    file.close()
-    return rows
 
 
 @pytest.mark.promise("R1")

@@ -7,8 +7,7 @@ import pytest
 from live_bridge.config import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
-from tests.live_bridge.scheduler.test_reserve import Node
-from tests.live_bridge.schedulers import PATIENT, PROFILE
+from tests.live_bridge.schedulers import PATIENT, PROFILE, ReserveNode
 from wwwserve.market import pricing, quotes
 from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.market_config import MICRO
@@ -18,7 +17,7 @@ RENT = 2 * 5 * COST_PER_S
 """Credits for the 5 s between two requests."""
 
 
-class Buyer(Node):
+class Buyer(ReserveNode):
     def __init__(self):
         super().__init__()
         self.set_limit(True)

@@ -21,8 +21,8 @@ from live_bridge.config import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import VERDICTS, Scheduler, SchedulerConfig
-from live_bridge.scheduler.tables import EngineLoadEstimate
 from tests.envs.small_market import PROFILES, market, who
+from tests.live_bridge.schedulers import EngineOfNode, SimulatedEngine
 from tests.market.rows import TERMS
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.scenario import Demand, FrontDoor, WorkloadClass
@@ -87,22 +87,6 @@ class Decisions:
         """Know the providers of a world by number."""
         self.providers[id(w)] = world, numbers
         self.engines |= {id(engine): (world, number) for engine, number in zip(w.engine, numbers, strict=False)}
-
-
-class SimulatedEngine(EngineLoadEstimate):
-    """Stands for an engine that tells all: the record is the engine."""
-
-    def __init__(self, record: Any, profile: Any) -> None:
-        self.record, self.profile, self.is_down = record, profile, False
-
-    def list_running(self) -> None:
-        """It knows."""
-
-    def ended(self, r: int) -> None:
-        """It knows."""
-
-    def progress(self, span_s: float, generated: dict[int, int]) -> None:
-        """It knows."""
 
 
 class LiveMarket:
@@ -367,22 +351,6 @@ def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch
     for p in set(live.all) - live.gone:
         counterpart, node = live.schedulers[p].node, batch.world.node[p]
         assert [getattr(counterpart, name) for name in MONEY] == pytest.approx([getattr(node, name) for name in MONEY])
-
-
-class EngineOfNode(SimulatedEngine):
-    def __init__(self, record, profile, node):
-        super().__init__(record, profile)
-        self._node = node
-
-    @property
-    def running(self):
-        return range(sum(self._node.tier_running))
-
-    def read(self, running, waiting, kv_usage):
-        """It knows."""
-
-    def set_down(self, is_down):
-        """It never is."""
 
 
 class LiveNode:

@@ -2,36 +2,10 @@
 
 import pytest
 
-from live_bridge.config import load_terms
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.tables import OWN_MODEL
-from tests.live_bridge.schedulers import PATIENT, URGENT, news, scheduler
-from wwwserve.market.market_config import OPEN_VERSION
+from tests.live_bridge.schedulers import PATIENT, URGENT, ReserveNode
 
-LIMITS = {"is_provider": True, "reserve_target": 0.99, "reserve_headroom": 1.1, "wakes_for_peers": True}
 STARTING = {"hosts": (0, 0, 0), "usage": 0.0}
-
-
-class Node:
-    def __init__(self):
-        self.scheduler, self.now = scheduler(peers=("ann",), terms=load_terms("open")), 0.0
-        self.tell(on.LimitsConfigured(0, 0.0, 300.0, 6, False, 0.99, 1.2, **LIMITS, aligns_turns=True))
-        self.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
-
-    def tell(self, event):
-        if on.StartEngine(0) in self.scheduler.handle(event, self.now):
-            self.tell(on.EngineStarted(0))
-
-    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9):
-        for elapsed in range(0, seconds, 5):
-            self.now += 5.0
-            row = news("ann", 10 + int(self.now), wait_s=wait_s, hosts=hosts)
-            row[4], row[-1] = usage, (0.0, 0.0, demand + growth * elapsed)
-            self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL]]))
-            release = on.PolicyDecided(4, 2, 0, [(4, 2, 0, 2)] * (len(self.scheduler.engines) - 1), 2)
-            for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), release):
-                self.tell(event)
-        return not self.scheduler.node.withdrawn
 
 
 @pytest.mark.parametrize(
@@ -46,19 +20,19 @@ class Node:
     ids=["cheaper", "costlier", "busy", "other tiers", "starting"],
 )
 def test_only_a_peer_that_serves_the_demand_now_allows_a_release(peer, runs):
-    assert Node().runs_after(300, **peer) == runs
+    assert ReserveNode().runs_after(300, **peer) == runs
 
 
 @pytest.mark.parametrize(("wait_s", "runs"), [(30.0, False), (400.0, True), (0.0, True)], ids=["soon", "late", "overdue"])
 def test_a_starting_peer_counts_only_if_it_will_serve_in_time(wait_s, runs):
-    node = Node()
+    node = ReserveNode()
     assert not node.runs_after(300)
     assert node.runs_after(30, **STARTING, wait_s=wait_s) == runs
 
 
 def test_the_turn_to_release_does_not_depend_on_when_the_node_started():
     def released_after_s(uptime_s):
-        node = Node()
+        node = ReserveNode()
         node.runs_after(uptime_s, demand=0.0, cost=1e9)
         return next(elapsed for elapsed in range(0, 400, 5) if not node.runs_after(5, cost=1e9))
 
@@ -66,14 +40,14 @@ def test_the_turn_to_release_does_not_depend_on_when_the_node_started():
 
 
 def test_rising_demand_starts_the_engine_before_the_peer_is_full():
-    assert not Node().runs_after(300, demand=700.0)
-    node = Node()
+    assert not ReserveNode().runs_after(300, demand=700.0)
+    node = ReserveNode()
     assert not node.runs_after(300)
     assert node.runs_after(125, growth=4.0)
 
 
 def test_misses_outrank_what_the_peer_publishes():
-    node = Node()
+    node = ReserveNode()
     assert not node.runs_after(300)
     for _ in range(25):
         node.tell(on.RequestArrived("r", PATIENT, 100, 1))
@@ -82,18 +56,18 @@ def test_misses_outrank_what_the_peer_publishes():
 
 
 def test_perfectly_steady_demand_is_not_taken_for_an_idle_market():
-    assert Node().runs_after(900, demand=900.0)
+    assert ReserveNode().runs_after(900, demand=900.0)
 
 
 def test_demand_wakes_a_market_that_has_gone_to_sleep():
-    node = Node()
+    node = ReserveNode()
     assert node.runs_after(580, demand=0.0, hosts=(0, 0, 0))
     assert not node.runs_after(40, demand=0.0, hosts=(0, 0, 0))
     assert node.runs_after(60, hosts=(0, 0, 0))
 
 
 def test_an_urgent_offer_wakes_a_seller_but_offers_without_work_cannot_keep_it_on():
-    node = Node()
+    node = ReserveNode()
     node.runs_after(620, demand=0.0)
     for runs in (True, False):
         node.tell(on.OfferReceived("ann.1", "ann", URGENT, 100, 10, 20.0, is_vote=False, is_only_here=True))

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from live_bridge.tools import scenario
-from tests.live_bridge.tools.test_local_cluster import marked
+from tests.live_bridge.tools.processes import marked
 from wwwserve.agents.evaluation import record_episode
 
 

@@ -29,6 +29,7 @@ from live_bridge.tools.calibration.sweep import (
     together,
 )
 from tests.live_bridge.engine.virtual_clock import run as run_virtually
+from tests.live_bridge.tools.helpers import command_line
 from wwwserve.market.profile import EngineProfile
 
 pytestmark = pytest.mark.e2e
@@ -289,12 +290,6 @@ def test_capacity_is_the_rate_beyond_which_a_queue_grows() -> None:
 
 
 # -- the command
-
-
-def command_line(words: list[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser()
-    command.add_arguments(parser)
-    return parser.parse_args(words)
 
 
 def test_an_engine_that_is_not_there_is_an_error_and_no_traceback(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ import json
 import shutil
 import signal
 import sys
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -17,26 +17,16 @@ from live_bridge.engine.periodic import every
 from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report, sizing
-from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.steps import Steps
-from live_bridge.tools.check.summary import Summary
 from live_bridge.tools.hardware import Gpu, Hardware, Placement
 from live_bridge.tools.metric_diff import numbers
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.tools import gpu_host
-from tests.live_bridge.tools.test_check_sizing import samples
-from tests.live_bridge.tools.test_local_cluster import gone
-from tests.live_bridge.tools.test_real_engines import fake_server
+from tests.live_bridge.tools.helpers import experiment, fake_server, known_gains, steps_taken, summary_of
+from tests.live_bridge.tools.processes import gone
 
 QUICK = ["--episodes=2", "--episode-s=1", "--retries=0", "env.decision_interval_s=1", "market.gossip_s=0.5"]
-
-
-async def known_gains(experiment, profiles, episode_s, folder, policies=None, **_):
-    """Stands in for `sizing.simulate`: three episodes of 600 s decide, and so do ten of 300 s. Random play is the best control."""
-    if policies:
-        return {"played": [{"welfare": [float(name == "random")] * 64} for name in policies]}
-    return samples(mean=1.5 if episode_s <= 300 else 100.0)
 
 
 @pytest.fixture
@@ -47,13 +37,6 @@ def quick(monkeypatch):
     monkeypatch.setattr(sweep, "REPEATS", 1)
     monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
     monkeypatch.setenv("RULES", "python")
-
-
-def experiment(folder, **changes):
-    fakes = [engines.Engine("a fake", {"kind": "fake"}, ["a fake"], 2048)] * 2
-    values = {"policies": ("ppo_selfish", "always_on"), "engines": fakes, "costs_per_hour": [1.0, 1.0], "episodes": 2}
-    values |= {"episode_s": 200.0, "calibration_s": 1.0, "load": 1.0, "retries": 1, "settings": [], "folder": folder}
-    return Experiment(**values | changes)
 
 
 @pytest.mark.parametrize(
@@ -169,22 +152,6 @@ async def test_a_node_decides_at_the_same_instants_whenever_it_starts(monkeypatc
     assert instants == [100 + start_s, 110, 120]
 
 
-async def steps_taken(plan, drifts=()):
-    taken, drifts = [], iter(drifts)
-
-    class Recorded(Steps):
-        async def _calibrate(self, folder):
-            taken.append("calibration")
-            return {"drift": 0.0, "start_s": [60.0]}
-
-        async def _play(self, calibration, policy, number, episode_s, folder):
-            taken.append(policy)
-            return {"drift": next(drifts, 0.0)}
-
-    with patch.object(sizing, "simulate", known_gains):
-        return taken, await Recorded(plan, None).run()
-
-
 async def test_policies_alternate_and_a_drifted_run_is_repeated_once(tmp_path):
     taken, results = await steps_taken(experiment(tmp_path, policies=("A", "B")), [0.1, -0.2, 0.0, 0.0, 0.3, 0.4])
     assert taken == ["calibration", *"ABBBAA"]
@@ -244,19 +211,6 @@ async def test_new_weights_in_the_same_folder_run_again(tmp_path):
     await steps_taken(plan)
     (folder / "policy.onnx").write_bytes(b"new")
     assert (await steps_taken(plan))[0] == [str(folder)] * 2
-
-
-def summary_of(gains, **changes):
-    """The episodes differ far more than the policies. The policy saves $0.25, or 100 of reward, at $2 an hour."""
-    common = {"requests": 9, "slo_s": [1], "failures": {}, "fallbacks": 0, "audit_error": "", "timer_lag_ms": 0, "drift": 0}
-    common |= {"attempts": 1, "reward": {"slo_met": 1, "slo_missed": 1, "gpu_cost": 400, "function": None}} | changes
-    runs = []
-    for episode, gain in enumerate(gains):
-        for role, welfare, dollars in (("policy", 1000 * episode + gain, 0.75), ("baseline", 1000 * episode, 1.0)):
-            values = {"welfare": welfare, "unshaped_welfare": welfare, "dollars": dollars, "gpu_cost": dollars}
-            values |= {"slo_attainment": 0.9, "latency_s_mean": 1, "failed": 0, "starts": 0}
-            runs.append({"episode": episode, "role": role, "policy": "<b>", "real": values, "simulated": values} | common)
-    return Summary("<b>", ["<b>"], [2.0], 200, [], {"start_s": [1], "step_s": [1], "error": [0], "drift": 0}, runs)
 
 
 @pytest.mark.parametrize(

@@ -21,8 +21,7 @@ from live_bridge.tools.check.power import CONTROL_LEVEL, verdicts
 from live_bridge.tools.check.steps import Steps
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.tools import gpu_host
-from tests.live_bridge.tools.test_check import experiment, steps_taken, summary_of
-from tests.live_bridge.tools.test_check_sizing import samples
+from tests.live_bridge.tools.helpers import experiment, samples, steps_taken, summary_of
 
 
 @pytest.mark.parametrize(

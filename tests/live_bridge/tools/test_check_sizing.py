@@ -13,16 +13,9 @@ from live_bridge.tools.check import demand, engines, sizing
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import power, verdicts
 from live_bridge.tools.metric_diff import numbers
+from tests.live_bridge.tools.helpers import NORMAL, samples
 
-NORMAL = stats.norm.ppf((np.arange(64) + 0.5) / 64)
 POLICIES = "ppo_provider_v2", "always_on"
-
-
-def samples(mean):
-    """Gains with a standard deviation of 1."""
-    baseline = dict.fromkeys(("welfare", "slo_attainment", "dollars"), (0.0,) * len(NORMAL))
-    played = [baseline | {"welfare": (mean + NORMAL).tolist()}, baseline]
-    return {"slo_met": 0.0, "target": 0.99, "market": {"payment": "asks"}, "played": played}
 
 
 async def plan(means, **options):

@@ -26,22 +26,9 @@ from live_bridge.tools.local_cluster import NodeState
 from live_bridge.tools.metric_diff import BOUNDS, compare
 from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
-from tests.live_bridge.tools.test_local_cluster import ROOT, gone, marked
+from tests.live_bridge.tools.processes import PROGRAM, ROOT, STUB_MARKET, gone, marked
 from wwwserve.agents.evaluation.metrics import met_objectives
 
-STUB = ROOT / "tests/live_bridge/tools/stub_market.py"
-PROGRAM = """
-import sys
-from live_bridge import cli
-from live_bridge.tools import cluster_config
-real = cluster_config.node
-def node(*words):
-    member = real(*words)
-    return member._replace(words=(member.words[0], sys.argv[1], *member.words[-2:]))
-cluster_config.node = node
-sys.exit(cli.main(sys.argv[2:]))
-"""
-"""The command line, but that nodes are stand-ins: `python -c PROGRAM STUB ARGUMENT ...`."""
 QUICK = ["--scenario", "tiny", "--policies", "local_only", "--replays", "2", "--load", "0.2", "--seed", "4"]
 SHORT = "env.horizon_s=30"
 STAGE = ClusterConfig("fake", 20.0, None, (), None, {}, ())
@@ -55,7 +42,7 @@ def stub_nodes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
     def node(*words: Any) -> Any:
         member = real(*words)
-        return member._replace(words=(member.words[0], str(STUB), *member.words[-2:]), environment={"PYTHONPATH": str(ROOT)})
+        return member._replace(words=(member.words[0], str(STUB_MARKET), *member.words[-2:]), environment={"PYTHONPATH": str(ROOT)})
 
     monkeypatch.setattr(cluster_config, "node", node)
     return iter(())
@@ -125,7 +112,7 @@ def test_real_nodes_trade_as_simulated_ones_do(mark: str, tmp_path: Path, monkey
 @pytest.mark.slow
 @pytest.mark.linux
 def test_ctrl_c_ends_a_check_and_leaves_nothing(mark: str, tmp_path: Path) -> None:
-    words = [sys.executable, "-c", PROGRAM, str(STUB), "compare", *QUICK, "--time-scale", "1", "--out", str(tmp_path)]
+    words = [sys.executable, "-c", PROGRAM, str(STUB_MARKET), "compare", *QUICK, "--time-scale", "1", "--out", str(tmp_path)]
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "MARK": mark}
     process = subprocess.Popen(words, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, start_new_session=True)
     until = time.monotonic() + 120.0

@@ -19,9 +19,10 @@ from live_bridge.network.joining import roster_terms
 from live_bridge.network.roster import Grant, Member, Roster
 from live_bridge.tools import doctor
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.promises.test_load import metrics_of
+from tests.live_bridge.engine.helpers import metrics_of
 from tests.live_bridge.real_nodes import Engine, running_nodes, status
 from tests.live_bridge.serving import serving
+from tests.live_bridge.tools.helpers import lines_of
 
 PAGES: dict[str, Any] = {
     "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"}
@@ -35,13 +36,6 @@ PAGES: dict[str, Any] = {
         "ledger": "http://127.0.0.1:1",
     },
 }
-
-
-async def lines_of(settings: dict[str, object], capsys: pytest.CaptureFixture[str]) -> dict[str, str]:
-    """Examine a node; returns what is wrong."""
-    assert await doctor.examine(node_settings(None, settings)) == 1
-    found = [line.split(maxsplit=2) for line in capsys.readouterr().out.splitlines()]
-    return {name: text for name, verdict, text in found if verdict == "wrong"}
 
 
 async def test_each_check_says_what_to_do(

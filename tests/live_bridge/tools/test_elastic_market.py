@@ -1,6 +1,5 @@
 """`up` and `compare` in the market of a policy's card: engines cost money, and nodes release and start them."""
 
-import argparse
 import json
 import shutil
 from pathlib import Path
@@ -13,7 +12,8 @@ from live_bridge import cli
 from live_bridge.config import node_settings
 from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import cluster_config, metric_diff, scenario
-from tests.live_bridge.tools.test_local_cluster import ROOT
+from tests.live_bridge.tools.helpers import config_of
+from tests.live_bridge.tools.processes import ROOT
 from wwwserve.agents.evaluation import record_episode
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
@@ -22,12 +22,6 @@ from wwwserve.envs.batch import BatchedMarket
 
 SHORT = ("--load", "0.2", "env.horizon_s=60")
 ENGINE = {"url": "http://127.0.0.1:1", "launch_command": ["sleep", "1"], "profile": "cpu_small", "kind": "vllm"}
-
-
-def config_of(policies, *args):
-    parser = argparse.ArgumentParser()
-    cluster_config.add_arguments(parser)
-    return cluster_config.read(parser.parse_args(args), policies)
 
 
 def nodes_of(config, episode, folder):

@@ -24,7 +24,6 @@ from live_bridge.http.types import Request
 from live_bridge.tools.local_cluster import (
     ClusterError,
     LocalCluster,
-    NodeProcess,
     NodeState,
     node,
     on_signals,
@@ -33,47 +32,9 @@ from live_bridge.tools.local_cluster import (
     wealth_of,
 )
 from tests.live_bridge.serving import serving
+from tests.live_bridge.tools.processes import ROOT, gone, running, stub
 
 pytestmark = [pytest.mark.e2e, pytest.mark.linux]
-
-STUB = Path(__file__).with_name("stub_node.py")
-ROOT = Path(__file__).parents[3]
-
-
-def stub(folder: Path, how: str, name: str = "", *, file: Path | None = None) -> NodeProcess:
-    (port,) = reserve_ports(1)
-    words = (sys.executable, str(STUB), str(port), how, *([str(file)] if file else []))
-    return NodeProcess(name or how, words, f"http://127.0.0.1:{port}", folder / f"{name or how}.log", {})
-
-
-def running(pid: int) -> bool:
-    """Whether a process is there and not a zombie."""
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
-        return False
-    return state != "Z"
-
-
-def marked(mark: str) -> set[int]:
-    """Processes that run in an environment with MARK=`mark`: those of one test, and all that they have started."""
-    found = set()
-    for folder in Path("/proc").glob("[0-9]*"):
-        try:
-            if f"MARK={mark}\0".encode() in (folder / "environ").read_bytes() and running(int(folder.name)):
-                found.add(int(folder.name))
-        except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has ended in the meantime
-            continue
-    return found - {os.getpid()}
-
-
-def gone(pids: list[int], within_s: float = 60.0) -> bool:
-    until = time.monotonic() + within_s
-    while any(running(pid) for pid in pids):
-        if time.monotonic() > until:
-            return False
-        time.sleep(0.02)
-    return True
 
 
 def with_fleet(work: Callable[[LocalCluster], Awaitable[None]], *, ready_s: float = 60.0, stop_s: float = 3.0) -> None:
@@ -198,7 +159,9 @@ def test_two_processes_of_one_name_are_refused(tmp_path: Path) -> None:
 STARTER = """
 import asyncio, sys, uvloop
 from pathlib import Path
-from tests.live_bridge.tools.test_local_cluster import HttpClient, LocalCluster, on_signals, stub
+from live_bridge.http.client import HttpClient
+from live_bridge.tools.local_cluster import LocalCluster, on_signals
+from tests.live_bridge.tools.processes import stub
 async def main():
     folder = Path(sys.argv[1])
     task = asyncio.current_task()

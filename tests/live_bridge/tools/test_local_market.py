@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge import cli
-from tests.live_bridge.tools.test_compare_simulator import PROGRAM, STUB
-from tests.live_bridge.tools.test_local_cluster import ROOT, gone, marked
+from tests.live_bridge.tools.processes import PROGRAM, ROOT, STUB_MARKET, gone, marked
 
 pytestmark = pytest.mark.e2e
 
@@ -23,7 +22,7 @@ QUICK = ("--scenario", "tiny", "--policy", "local_only", "--seed", "4", "--load"
 
 def put_up(mark: str, *words: str) -> subprocess.Popen[str]:
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "MARK": mark}
-    command = [sys.executable, "-c", PROGRAM, str(STUB), "up", *QUICK, *words]
+    command = [sys.executable, "-c", PROGRAM, str(STUB_MARKET), "up", *QUICK, *words]
     return subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 

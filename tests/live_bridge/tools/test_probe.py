@@ -20,7 +20,7 @@ from live_bridge.tools.calibration import cli as command
 from live_bridge.tools.calibration.probe import HttpProbe, ProbeError, tokens_in
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.serving import serving
-from tests.live_bridge.tools.test_calibrate import command_line
+from tests.live_bridge.tools.helpers import command_line
 from wwwserve.market.profile import EngineProfile
 
 PROFILE = load_profile("a100_qwen3_8b")

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import re
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -11,7 +11,6 @@ import pytest
 from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import node_settings
-from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.errors import UserError
 from live_bridge.tools import doctor, hardware, real_engines
 from live_bridge.tools.calibration.probe import HttpProbe
@@ -22,8 +21,7 @@ from live_bridge.tools.metric_diff import numbers
 from tests.live_bridge.episodes import asks, episode
 from tests.live_bridge.serving import serving
 from tests.live_bridge.tools import gpu_host
-from tests.live_bridge.tools.test_doctor import lines_of
-from tests.live_bridge.tools.test_elastic_market import config_of
+from tests.live_bridge.tools.helpers import config_of, fake_server, lines_of
 
 
 def prepared(python, *settings):
@@ -152,14 +150,6 @@ def test_a_failed_start_shows_its_cause_and_keeps_its_log(tmp_path, monkeypatch,
     error = capsys.readouterr().err
     assert "ValueError: no memory for the KV cache" in error and Path(re.search(r"/\S+engine\.log", error)[0]).exists()
     assert gpu_host.launches(tmp_path)[0]["path"] == str(tmp_path / "venv/bin")
-
-
-@asynccontextmanager
-async def fake_server(folder):
-    engine = FakeEngineServer(gpu_host.PROFILE, Clock(), "m")
-    async with serving(engine.handle) as (client, url):
-        yield client, real_engines.Server(real_engines.settings_of({"url": url, "release": "sleep"}, {}, folder), client)
-    engine.engine.close()
 
 
 @pytest.mark.parametrize("was_running", [True, False])

@@ -13,7 +13,7 @@ from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler.view import Balance
 from live_bridge.trade.books import Books
 from live_bridge.trade.credit_monitor import CreditMonitor, daily_spending
-from tests.live_bridge.trade.test_routes import CHAT, question
+from tests.live_bridge.trade.cases import CHAT, question
 from tests.live_bridge.trade.traders import SELLER, traders
 from wwwserve.market.market_config import MICRO
 

@@ -19,7 +19,7 @@ from live_bridge.trade.books import Books, day_of
 from live_bridge.trade.debts import Payment, owed_for_period, plan_payments, read_debts
 from live_bridge.trade.statement import LAST_DAY, Journal
 from tests.live_bridge.ledger.helpers import DOMAIN, LEDGER, FakeWallClock, accepted, hold, ledger_on, opened, paid, refused
-from tests.live_bridge.trade.test_statement import statement_of
+from tests.live_bridge.trade.traders import statement_of
 from wwwserve.market.market_config import MICRO
 
 

@@ -7,39 +7,12 @@ import pytest
 
 from live_bridge.execution.attempt import SUCCESS
 from live_bridge.ledger.wallet import RENEWED
-from tests.live_bridge.trade.traders import BUYER, SELLER, traders
-
-SETTLEMENTS = {  # of 40 prompt and 5 output tokens: micro-credits, tokens, whether it has a receipt, and the ledger's reason
-    "complete": [(12_000, 5, True, "")],
-    "late": [(12_000, 5, True, "late")],
-    "escrow expired": [(12_000, 5, True, "hold_expired"), (12_000, 5, False, "")],
-    "rejected": [(0, 0, False, "")],
-    "engine error": [(0, 0, False, "")],
-    "hang-up before a whole answer": [(4_000, 1, False, "")],
-    "stream": [(12_000, 5, True, "")],
-    "hang-up at the end": [(12_000, 5, False, "")],
-    "hang-up in mid-stream": [(12_000, 5, False, "")],
-    "failure in mid-stream": [(12_000, 5, False, "")],
-    "hang-up before the first token": [(0, 0, False, "")],
-}
-STREAMED = [*SETTLEMENTS][6:]
-
-
-async def offer(pair, ending, prompt=40):
-    body = {"prompt": [1] * prompt, "max_tokens": 100, "stream": ending in STREAMED}
-    job = await pair.offer("/v1/completions", body, has_deadline=ending == "late")
-    assert pair.is_accepted, job.replies
-    return job
+from tests.live_bridge.trade.traders import BUYER, SELLER, SETTLEMENTS, offer, restart_buyer, traders
 
 
 async def settlements(pair):
     entries = [(terms, entry) for kind, terms, entry in await pair.entries() if kind == "settle"]
     return [(terms["amount_micro"], terms["tokens"], bool(terms.get("delivery")), entry.reason) for terms, entry in entries]
-
-
-async def restart_buyer(pair):
-    pair.start_buyer()
-    await pair.client.buyer.recover_open_escrows()
 
 
 @pytest.mark.promise("M6")

@@ -9,8 +9,7 @@ import pytest
 from live_bridge.ledger.chain import Balances
 from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.trade.outage_forecast import OutageForecast
-from tests.live_bridge.trade.test_vouchers import BILL, buy
-from tests.live_bridge.trade.traders import BUYER, SELLER, traders
+from tests.live_bridge.trade.traders import BILL, BUYER, SELLER, buy, traders
 
 PRICE = BILL / 1e6
 

@@ -10,9 +10,7 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.scheduler.events import PaymentBlocked
 from live_bridge.trade import payment_monitor
-from tests.live_bridge.trade.test_endings import offer, restart_buyer
-from tests.live_bridge.trade.test_vouchers import BILL, buy
-from tests.live_bridge.trade.traders import BUYER, SELLER, quiet, traders
+from tests.live_bridge.trade.traders import BILL, BUYER, SELLER, buy, offer, quiet, restart_buyer, traders
 
 
 @pytest.fixture(autouse=True)

@@ -13,30 +13,28 @@ from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import audit_url
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
-from tests.live_bridge.peers.test_released import command  # noqa: F401 - a fixture
-from tests.live_bridge.promises.test_money import ids, owned
 from tests.live_bridge.real_nodes import (
     EVENTS,
     NEVER,
     PATIENCE_S,
+    REQUEST,
+    USAGE,
     Engine,
     RunningNodes,
+    answers,
     broken_off,
+    ids,
     market_file,
+    owned,
     running_nodes,
+    settled,
     silent,
     status,
     steady,
 )
-from tests.live_bridge.trade.test_statement import statement_of
+from tests.live_bridge.trade.traders import statement_of
 
 BUYER, SELLER = 0, 1
-REQUEST = {"model": "m", "prompt": [1] * 40, "max_tokens": 1000}
-USAGE = {"prompt_tokens": 40, "completion_tokens": 5}
-
-
-def answers(**usage):
-    return status(200, json.dumps({"choices": [{"text": " abc" * 5}], "usage": USAGE | usage}).encode())
 
 
 async def lingers(request, response):
@@ -57,14 +55,6 @@ async def market(folder, **limits):
         running_nodes(folder, [own, engine], **settings) as nodes,
     ):
         yield engine, nodes
-
-
-async def settled(nodes):
-    async def holds_nothing():
-        return not any(row[3] for row in (await nodes.get("/ledger/v1/accounts"))["accounts"].values())
-
-    await nodes.until(holds_nothing)
-    return await owned(nodes)
 
 
 @pytest.mark.promise("M6")
@@ -177,7 +167,7 @@ async def test_a_budget_holds_for_concurrent_requests_and_across_crashes(tmp_pat
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("command", ["5e14302"], indirect=True)
-async def test_release_0_6_0_buys_and_sells_in_the_open_market(tmp_path, command):  # noqa: F811
+async def test_release_0_6_0_buys_and_sells_in_the_open_market(tmp_path, command):
     settings = steady(defaults=["open"]) | {"trade": {"price": [{"prompt": 10, "output": 100}]}}
     async with (
         Engine(answers(), "new") as new,
@@ -195,7 +185,7 @@ async def test_release_0_6_0_buys_and_sells_in_the_open_market(tmp_path, command
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("command", ["8ddb45e"], indirect=True)
-async def test_a_network_keeps_its_terms_until_its_keeper_amends_them(tmp_path, command, capsys):  # noqa: F811
+async def test_a_network_keeps_its_terms_until_its_keeper_amends_them(tmp_path, command, capsys):
     async with (
         HttpClient() as client,
         ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster,

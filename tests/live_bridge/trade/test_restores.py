@@ -7,10 +7,9 @@ import pytest
 
 from live_bridge.ledger.vouchers import FEE, Series
 from live_bridge.trade import spending
-from tests.live_bridge.ledger.test_vouchers import CAS, DAY
+from tests.live_bridge.ledger.helpers import CAS, DAY
 from tests.live_bridge.schedulers import memory_books
-from tests.live_bridge.trade.test_vouchers import BILL, MAXIMUM, buy
-from tests.live_bridge.trade.traders import BUYER, SELLER, traders
+from tests.live_bridge.trade.traders import BILL, BUYER, MAXIMUM, SELLER, buy, traders
 
 
 def lose_buyers_books(pair):

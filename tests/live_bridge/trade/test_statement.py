@@ -1,7 +1,6 @@
 """A statement explains the whole change of a balance, also after a crash and from an archived journal."""
 
 import asyncio
-import csv
 import math
 import random
 from contextlib import closing
@@ -21,15 +20,9 @@ from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
 from tests.live_bridge.ledger.helpers import LEDGER, NETWORK, FakeWallClock, person
-from tests.live_bridge.trade.test_endings import offer
-from tests.live_bridge.trade.traders import BUYER, SELLER, traders
+from tests.live_bridge.trade.traders import BUYER, SELLER, offer, rows_of, statement_of, traders
 
 OPEN = load_terms("open")
-
-
-async def statement_of(data_dir, capsys, *options):
-    assert await asyncio.to_thread(main, ["statement", "--csv", "--data-dir", str(data_dir), *options]) == 0
-    return list(csv.DictReader(capsys.readouterr().out.splitlines()))
 
 
 async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monkeypatch, capsys):
@@ -90,20 +83,6 @@ async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monke
 def test_an_invalid_period_is_refused(options, capsys):
     assert main(["statement", *options]) == 2
     assert options[-1] in capsys.readouterr().err
-
-
-async def rows_of(pair, owner, *period):
-    """Return the rows by day, and the number of entries that were read for them."""
-    entries = []
-
-    async def pages(first, count):
-        page = await pair.ledger.store.journal(first, count)
-        entries.extend(page)
-        return page
-
-    sums = statement.Statement(owner.id, pair.ledger.genesis, pair.books if owner is BUYER else pair.sellers_books, *period)
-    await sums.read(pages, await pair.ledger.view())
-    return [dict(zip(("day", *statement.COUNTS, *statement.MONEY), row, strict=True)) for row in sums.rows(["day"])], len(entries)
 
 
 async def test_one_day_has_its_row_of_the_whole_statement_and_reads_little_else(monkeypatch):

@@ -7,8 +7,7 @@ import pytest
 
 from live_bridge.ledger.vouchers import WORK, Series
 from live_bridge.trade.tabs import HOUR_S, UNSIGNED_SHARE, Tabs
-from tests.live_bridge.ledger.helpers import DOMAIN
-from tests.live_bridge.ledger.test_vouchers import ANN, BOB, DAY, voucher
+from tests.live_bridge.ledger.helpers import ANN, BOB, DAY, DOMAIN, voucher
 
 SERIES = Series(ANN.id, BOB.id, DAY, WORK)
 LIMIT, MAX_PRICE = 10_000, 100

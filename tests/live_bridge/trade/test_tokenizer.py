@@ -11,9 +11,8 @@ from live_bridge.http.types import Request
 from live_bridge.trade import buyer, counts
 from live_bridge.trade.bounds import COUNT_FACTOR, bounds_of
 from live_bridge.trade.tokenizer import Tokenizers
-from tests.live_bridge.trade.test_routes import CHAT, chat, question, stream
-from tests.live_bridge.trade.test_statement import rows_of
-from tests.live_bridge.trade.traders import BUYER, OUTPUT_MICRO, PROMPT_MICRO, traders
+from tests.live_bridge.trade.cases import CHAT, chat, question, stream
+from tests.live_bridge.trade.traders import BUYER, OUTPUT_MICRO, PROMPT_MICRO, rows_of, traders
 
 TEXT = " further measurements" * 500
 

@@ -12,20 +12,9 @@ from live_bridge.peers.vouchers import VoucherExchange
 from live_bridge.trade.debts import read_debts
 from live_bridge.trade.statement import LAST_DAY, Journal, Statement
 from live_bridge.trade.tabs import Allowance
-from tests.live_bridge.ledger.helpers import accepted, opened
-from tests.live_bridge.ledger.test_vouchers import CAS, DAY, voucher
+from tests.live_bridge.ledger.helpers import CAS, DAY, accepted, opened, voucher
 from tests.live_bridge.schedulers import memory_books
-from tests.live_bridge.trade.test_endings import SETTLEMENTS, offer
-from tests.live_bridge.trade.traders import BUYER, SELLER, traders
-
-BILL, MAXIMUM = 12_000, 88_000
-"""Micro-credits of a complete answer, and of its ask."""
-
-
-async def buy(pair, ending="complete"):
-    job = await offer(pair, ending)
-    await pair.end(ending, await pair.send(job), pair.engine, 40, 5)
-    await pair.finish(job)
+from tests.live_bridge.trade.traders import BILL, BUYER, MAXIMUM, SELLER, SETTLEMENTS, buy, offer, traders
 
 
 async def escrows(pair):

@@ -1,6 +1,7 @@
 """A buyer and a seller in one process, with a real ledger. Queues replace their sockets, and a test plays the seller's engine."""
 
 import asyncio
+import csv
 import itertools
 import json
 from contextlib import asynccontextmanager
@@ -8,6 +9,7 @@ from dataclasses import asdict
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+from live_bridge.cli import main
 from live_bridge.config import load_terms
 from live_bridge.engine.answers import read_answer
 from live_bridge.execution.job import InFlightRequest
@@ -18,15 +20,32 @@ from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.peers.delegation_client import OFFER, DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer
+from live_bridge.trade import statement
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.clearing import Clearing
+from tests.live_bridge.fake_peers import RecordingWriter
 from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, person
-from tests.live_bridge.peers.test_delegation_client import RecordingWriter
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
 
 OPEN = load_terms("open")
 BUYER, SELLER = person(0), person(1)
 PROMPT_MICRO, OUTPUT_MICRO, CONTEXT = 200, 800, 32_768
+SETTLEMENTS = {  # of 40 prompt and 5 output tokens: micro-credits, tokens, whether it has a receipt, and the ledger's reason
+    "complete": [(12_000, 5, True, "")],
+    "late": [(12_000, 5, True, "late")],
+    "escrow expired": [(12_000, 5, True, "hold_expired"), (12_000, 5, False, "")],
+    "rejected": [(0, 0, False, "")],
+    "engine error": [(0, 0, False, "")],
+    "hang-up before a whole answer": [(4_000, 1, False, "")],
+    "stream": [(12_000, 5, True, "")],
+    "hang-up at the end": [(12_000, 5, False, "")],
+    "hang-up in mid-stream": [(12_000, 5, False, "")],
+    "failure in mid-stream": [(12_000, 5, False, "")],
+    "hang-up before the first token": [(0, 0, False, "")],
+}
+STREAMED = [*SETTLEMENTS][6:]
+BILL, MAXIMUM = 12_000, 88_000
+"""Micro-credits of a complete answer, and of its ask."""
 
 
 class Pipe:
@@ -252,3 +271,40 @@ async def traders(buyer_settings=None, seller_settings=None, *, has_vouchers=Fal
         pair.client.tokenizers.close()
         pair.books.close()
         pair.sellers_books.close()
+
+
+async def offer(pair, ending, prompt=40):
+    body = {"prompt": [1] * prompt, "max_tokens": 100, "stream": ending in STREAMED}
+    job = await pair.offer("/v1/completions", body, has_deadline=ending == "late")
+    assert pair.is_accepted, job.replies
+    return job
+
+
+async def restart_buyer(pair):
+    pair.start_buyer()
+    await pair.client.buyer.recover_open_escrows()
+
+
+async def buy(pair, ending="complete"):
+    job = await offer(pair, ending)
+    await pair.end(ending, await pair.send(job), pair.engine, 40, 5)
+    await pair.finish(job)
+
+
+async def statement_of(data_dir, capsys, *options):
+    assert await asyncio.to_thread(main, ["statement", "--csv", "--data-dir", str(data_dir), *options]) == 0
+    return list(csv.DictReader(capsys.readouterr().out.splitlines()))
+
+
+async def rows_of(pair, owner, *period):
+    """Return the rows by day, and the number of entries that were read for them."""
+    entries = []
+
+    async def pages(first, count):
+        page = await pair.ledger.store.journal(first, count)
+        entries.extend(page)
+        return page
+
+    sums = statement.Statement(owner.id, pair.ledger.genesis, pair.books if owner is BUYER else pair.sellers_books, *period)
+    await sums.read(pages, await pair.ledger.view())
+    return [dict(zip(("day", *statement.COUNTS, *statement.MONEY), row, strict=True)) for row in sums.rows(["day"])], len(entries)

@@ -17,6 +17,8 @@ ROOT = Path(__file__).parents[3]
 PYTHON = Path(os.environ.get("VLLM_PYTHON", ROOT / ".venv-vllm" / "bin" / "python"))
 NEEDED_GB = 4.0
 PATIENCE_S = 300.0
+FOLDER = Path(__file__).parent
+CLIENTS = ROOT / ".venv-clients" / "bin" / "python"
 
 
 def reason_to_skip() -> str | None:

@@ -9,7 +9,6 @@ import sys
 import urllib.request
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,10 +16,8 @@ import pytest
 
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, RunningNodes, running_nodes, steady
 from tests.live_bridge.vllm import coding_agents
-from tests.live_bridge.vllm.servers import ROOT
+from tests.live_bridge.vllm.servers import CLIENTS, FOLDER, ROOT
 
-FOLDER = Path(__file__).parent
-CLIENTS = ROOT / ".venv-clients" / "bin" / "python"
 COMMANDS = {
     "openai": [sys.executable, str(FOLDER / "chat.py"), "openai"],
     "langchain-openai": [str(CLIENTS), str(FOLDER / "chat.py"), "langchain-openai"],

@@ -20,8 +20,7 @@ from live_bridge.api.engine_routes import CLOSED, PASSED
 from live_bridge.execution.request import PATHS, ROUTES
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, running_nodes, steady
 from tests.live_bridge.streams import events_of
-from tests.live_bridge.vllm.servers import PYTHON, ROOT, reason_to_skip, serving
-from tests.live_bridge.vllm.test_clients import CLIENTS, FOLDER
+from tests.live_bridge.vllm.servers import CLIENTS, FOLDER, PYTHON, ROOT, reason_to_skip, serving
 
 pytestmark = [pytest.mark.live, pytest.mark.promise("V2")]
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"

@@ -19,7 +19,7 @@ from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.engine.metrics import EngineLoad, MissingMetricError, read
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from tests.live_bridge.api.test_resume import broken, job_of
+from tests.live_bridge.api.helpers import broken, job_of
 
 pytestmark = pytest.mark.live
 MESSAGES: Any = [{"role": "user", "content": "Tell me about markets."}]

@@ -6,7 +6,7 @@ import pytest
 
 from live_bridge.control import command
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.engine.test_fleet import node_with, reach
+from tests.live_bridge.engine.helpers import node_with, reach
 from tests.live_bridge.vllm import servers
 
 pytestmark = [pytest.mark.live, pytest.mark.slow]

@@ -13,10 +13,9 @@ import pytest
 
 from benchmarks.live.engines import download
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.engine.test_fleet import node_with, pids
+from tests.live_bridge.engine.helpers import node_with, pids
 from tests.live_bridge.real_nodes import PATIENCE_S
-from tests.live_bridge.vllm.servers import PYTHON, ROOT, reason_to_skip
-from tests.live_bridge.vllm.test_clients import CLIENTS, FOLDER
+from tests.live_bridge.vllm.servers import CLIENTS, FOLDER, PYTHON, ROOT, reason_to_skip
 
 pytestmark = [pytest.mark.live, pytest.mark.slow]
 CHAT = {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 1}

@@ -6,9 +6,8 @@ from types import SimpleNamespace
 import openai
 import pytest
 
-from tests.live_bridge.real_nodes import running_nodes, steady
-from tests.live_bridge.trade.test_real_nodes import settled
-from tests.live_bridge.trade.test_statement import statement_of
+from tests.live_bridge.real_nodes import running_nodes, settled, steady
+from tests.live_bridge.trade.traders import statement_of
 from tests.live_bridge.vllm.servers import serving
 
 pytestmark = pytest.mark.live

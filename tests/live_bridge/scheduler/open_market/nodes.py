@@ -13,7 +13,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import CAPACITY, TRADE
 from live_bridge.trade.asks import Ask, Usage
-from tests.live_bridge.scheduler.test_matches_simulator import EngineOfNode
+from tests.live_bridge.schedulers import EngineOfNode
 from wwwserve.market import engine_model, ledger, membership, payment, power, protocol, provider, queues
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler import learned
