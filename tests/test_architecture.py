@@ -156,3 +156,9 @@ def test_no_files_import_each_other() -> None:
     }
     assert "wwwserve.market.provider" in graph["wwwserve.market.protocol"]
     graphlib.TopologicalSorter(graph).prepare()
+
+
+def test_no_test_imports_a_test_module() -> None:
+    """What several files share belongs in a helper module."""
+    for path in (ROOT / "tests").rglob("*.py"):
+        assert re.findall(r"(?m)^ *(?:from|import) .*\btest_\w+", path.read_text("utf-8")) == [], path

@@ -1,0 +1,168 @@
+# What must come out of each release's data. tests/test_released.py has one test for each kind of entry.
+#   commands     arguments of live_bridge: parts of its output
+#   balances     data folder: by account, its free and unbonding, staked and escrowed credits
+#   statements   data folder: totals of the statement's columns
+#   logits       policy: observation size, and the absolute and weighted sums of its logits on random observations
+#   quotes       policy: sum of its quote weights
+#   runs         run or checkpoint: the steps to resume it with, bounds of the first and last reported step, and settings
+#   evaluations  arguments of `wwwserve evaluate`: for its first policies, bounds of metrics
+#   served       arguments of `live_bridge serve`, whose policy must act
+#   restarts     arguments of `live_bridge serve`: by model, the node that answers
+#   slow         the entries that only `make test-slow` runs
+0.1.0:
+  commands:
+    replay node/event_log.jsonl: [the same commands]
+  evaluations:
+    env=scenario.yaml policies=[run/kept,paper]: []
+  served:
+    --config=node.yaml --data-dir=new --policy=run/kept:
+0.2.0:
+  commands:
+    replay node/event_log.jsonl: [103 events, the same commands]
+    ledger audit node/ledger.sqlite: &audit_2 [46 entries, 2040.000000 credits, 5971a49f]
+    ledger audit backup/ledger.sqlite: *audit_2
+  runs:
+    run: {steps: 9000, first: [6145, .inf], last: [9000, .inf]}
+  evaluations:
+    env=tiny policies=[run/kept]: []
+  served:
+    --engine=fake --data-dir=node --policy=run/kept:
+    --engine=fake --data-dir=backup --policy=run/kept:
+  slow: [run, --engine=fake --data-dir=backup --policy=run/kept]
+0.3.0:
+  commands:
+    ledger audit founder/ledger.sqlite: [31 entries, 2040.000000 credits, 18c72ea3]
+    replay founder/event_log.jsonl --policy=./ppo_general: ["91 events, the same commands, 3 policy queries"]
+    replay member/event_log.jsonl --policy=./ppo_general: ["76 events, the same commands, 2 policy queries"]
+  balances:
+    founder: {9662f0ec: [973.912, 42.088, 0], 0bf3394c: [1005.504, 18.496, 0]}
+  quotes: {run/kept: 2.6607, remembers: 1.6520, ppo_general: 6.7262}
+  runs:
+    run: {steps: 9000, first: [6145, .inf], last: [9216, 9216]}
+  evaluations:
+    env=tiny policies=[run/kept,./remembers,./ppo_general]: []
+  served:
+    --engine=fake --policy=run/kept:
+    --engine=fake --policy=./remembers:
+  slow: [--engine=fake --policy=run/kept]
+0.4.0:
+  commands:
+    ledger audit node/ledger.sqlite: ["17 entries, 1 accounts, 1020.000000 credits", 0 open holds, 06d71a83]
+    replay node/event_log.jsonl --policy=./ppo_fleet: ["275 events, the same commands, 3 policy queries"]
+  balances:
+    node: {ee28da4c: [764, 256, 0]}
+  logits: {run/kept: [95, 4.220, -1.834], ppo_elastic: [95, 159.145, 119.460], ppo_fleet: [95, 176.937, 178.011]}
+  quotes: {run/kept: 0, ppo_elastic: 6.7262, ppo_fleet: 6.7262}
+  runs:
+    run: {steps: 9000, first: [6145, .inf], last: [9216, 9216], settings: {market.elastic: 1}}
+  evaluations:
+    market=elastic env=waves first_seed=1000000 policies=[./ppo_elastic,./ppo_fleet]:
+      - {slo_attainment: [0.97, .inf], gpu_cost: [0, 0.6]}
+      - {slo_attainment: [0.97, .inf], gpu_cost: [0, 0.6]}
+0.5.0:
+  commands:
+    ledger audit founder/ledger.sqlite: ["34 entries, 2 accounts, 100040.0", 989b1e2c]
+    ledger audit node/ledger.sqlite: ["12 entries, 1 accounts, 1020.0", 8ed3c1b2]
+    replay founder/event_log.jsonl --policy=./ppo_selfish: ["354 events, the same commands, 6 policy queries"]
+    replay member/event_log.jsonl --policy=./ppo_selfish: ["230 events, the same commands, 4 policy queries"]
+    replay node/event_log.jsonl --policy=./ppo_fleet_v2: ["4270 events, the same commands, 71 policy queries"]
+  logits: {run/kept: [95, 3.712, 2.848], ppo_selfish: [95, 144.840, -8.212], ppo_fleet_v2: [115, 94.466, -317.880]}
+  runs:
+    run: {steps: 9000, first: [6144, .inf], last: [9216, 9216]}
+  evaluations:
+    market=elastic env=waves first_seed=1000000 policies=[./ppo_selfish]:
+      - {slo_attainment: [0.96, .inf], gpu_cost: [0, 0.55]}
+    market=elastic env=plan/twin/twin.yaml first_seed=1000000 policies=[./ppo_fleet_v2]:
+      - {slo_attainment: [0.98, .inf], gpu_cost: [0, 0.35]}
+  slow: [run]
+0.6.0:
+  commands:
+    ledger audit founder/ledger.sqlite: &audit_6 ["55 entries, 2 accounts, 100040.0", fd2a359c]
+    ledger audit backup/ledger.sqlite: *audit_6
+    ledger audit amended/ledger.sqlite: ["4 entries, 1 accounts, 1020.0", bec3e928]
+    replay founder/event_log.jsonl --policy=./ppo_provider: ["263 events, the same commands, 5 policy queries"]
+    replay member/event_log.jsonl --policy=./ppo_provider: ["250 events, the same commands, 5 policy queries"]
+  statements:
+    founder: &statement_6 {sold: 3, bought: 6, earned: 0.01106, spent: 0.2224, transfers: -7}
+    backup: *statement_6
+  logits: {run/kept: [106, 5.567, 1.540], ppo_provider: [106, 204.540, 37.884]}
+  runs:
+    run:
+      steps: 9000
+      first: [6144, .inf]
+      last: [9216, 9216]
+      settings: {market.payment: asks, agents.peer_weight: 0, agents.gamma: 0.965}
+  evaluations:
+    market=open env=waves first_seed=1000000 policies=[./ppo_provider,run/kept]:
+      - {slo_attainment: [0.97, .inf], gpu_cost: [0, 0.58], price: [0.35, 0.65]}
+0.7.0:
+  commands:
+    ledger audit founder/ledger.sqlite: ["31 entries, 2 accounts, 100040.0", bd93a08d]
+    ledger audit priced/ledger.sqlite: ["5 entries, 1 accounts, 50020.0", 2159c079]
+    replay founder/event_log.jsonl --policy=./ppo_provider_v2: ["343 events, the same commands, 16 policy queries"]
+    replay member/event_log.jsonl --policy=./ppo_provider_v2: ["274 events, the same commands, 15 policy queries"]
+    replay priced/event_log.jsonl --policy=./run/kept/provider_1: ["31 events, the same commands, 5 policy queries"]
+    replay one_engine/event_log.jsonl --policy=./ppo_provider_v2: ["4373 events, the same commands, 85 policy queries"]
+    replay three_engines/event_log.jsonl --policy=./ppo_provider_v2: ["6338 events, the same commands, 87 policy queries"]
+    replay default_limits/event_log.jsonl --policy=./ppo_provider_v2: ["4040 events, the same commands, 83 policy queries"]
+  statements:
+    founder: {sold: 2, bought: 3, earned: 0, spent: 0.0658, transfers: 0}
+  logits:
+    run/kept/provider_0: [106, 1.420, 0.514]
+    run/kept/provider_1: [106, 1.936, -3.145]
+    run/kept/provider_2: [106, 1.568, -0.517]
+    ppo_provider_v2: [106, 195.071, -103.500]
+  runs:
+    run: {steps: 2300, first: [1536, 2304], last: [2304, 2304]}
+    run/checkpoint_768.pt: {steps: 2300, first: [768, 1536], last: [2304, 2304]}
+  restarts:
+    --config=priced.yaml: {l4_qwen3_4b: 2e963ca0}
+  slow: [run/checkpoint_768.pt]
+0.8.0:
+  commands:
+    ledger audit backup/ledger.sqlite: ["280 entries, 3 accounts, 130060.0", 5a2c0172]
+    replay keeper/event_log.jsonl --policy=./ppo_provider_v3: ["3932 events, the same commands, 53 policy queries"]
+    replay member/event_log.jsonl --policy=./ppo_provider_v3: ["2599 events, the same commands, 52 policy queries"]
+    replay seller/event_log.jsonl --policy=./ppo_provider_v3: ["2962 events, the same commands, 21 policy queries"]
+    replay restarted.jsonl --policy=./ppo_provider_v3: ["533 events, the same commands, 8 policy queries"]
+    replay priced/event_log.jsonl --policy=./heads_run/kept: ["34 events, the same commands, 5 policy queries"]
+  logits: {csv_run/kept: [106, 1.963, 1.009], provider_run/kept: [106, 204.540, 37.884], ppo_provider_v3: [106, 195.422, 58.360]}
+  runs:
+    csv_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
+    heads_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
+    provider_run: {steps: 8064, first: [4032, .inf], last: [8064, .inf]}
+0.9.0:
+  commands:
+    ledger audit keeper/ledger.sqlite: &audit_9 ["237 entries, 3 accounts, 150060.0", "settlements: 3, 420.5", dae4ad5a]
+    ledger audit backup/ledger.sqlite: *audit_9
+    ledger audit alone/ledger.sqlite: [5 entries, 068399df]
+    ledger settle --data-dir=keeper: &debts_9 [at 320 credits, 401.206637 1.25, 178.293363 0.56, invoice 1, Zürich 3]
+    ledger settle --data-dir=backup: *debts_9
+    replay keeper/event_log.jsonl --policy=./ppo_provider_v4: ["2377 events, the same commands, 39 policy queries"]
+    replay member/event_log.jsonl --policy=./finetune_run/kept: ["2795 events, the same commands, 37 policy queries"]
+    replay alone/event_log.jsonl --policy=./ppo_provider_v4: ["31 events, the same commands, 5 policy queries"]
+  statements: {keeper: {sold: 0, bought: 26}, backup: {sold: 0, bought: 26}}
+  logits: {ppo_provider_v4: [106, 1670.874, -29576.725], finetune_run/kept: [106, 185.277, -30.058]}
+  evaluations:
+    env=own.yaml market=terms.yaml policies=[finetune_run/kept]: []
+0.10.0:
+  commands:
+    ledger audit keeper/ledger.sqlite: &audit_10
+      ["92 entries, 3 accounts, 120060.000000", 1 open holds, head 23cee2a1, "trades: 12, 5.135600"]
+    ledger audit heir/ledger.sqlite: *audit_10
+    ledger audit backup/ledger.sqlite: *audit_10
+    replay keeper/event_log.jsonl: ["867 events, the same commands"]
+    replay heir/event_log.jsonl --policy=./lengths_run/kept: ["749 events, the same commands, 11 policy queries"]
+    replay hidden/event_log.jsonl: ["666 events, the same commands"]
+0.11.0:
+  commands:
+    ledger audit keeper: &audit_11 ["88 entries, 4 accounts, 200080.0", e5b7fee4]
+    ledger audit hidden: *audit_11
+    ledger audit backup: *audit_11
+    ledger audit roamer: ["28 entries, 3 accounts", e5fabd89]
+    ledger settle --data-dir=heir: [heir (0c9e8633) has signed 1.6, hidden (ea18186e) has signed 0.5]
+    statement --data-dir=hidden: ["owed by heir (0c9e8633): 1.6", "owed to heir (0c9e8633): 0.5"]
+    statement --data-dir=mover/network-9e49c0a1-4sy7azwz: [" 16 ", " 13.2"]
+    members leave --data-dir=leaver: [it owes hidden (ea18186e) 13.2]
+    replay heir/event_log.jsonl: ["2860 events, the same commands"]
+    replay leaver/event_log.jsonl --policy=ppo_provider_v4: [1807 events, 29 policy queries]
