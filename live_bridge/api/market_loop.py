@@ -23,7 +23,7 @@ from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.refusals import Search
 from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
-from wwwserve.market import membership
+from wwwserve.market import membership, payment
 
 BUDGET_WAIT_S = 30.0
 """Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
@@ -102,7 +102,7 @@ class MarketLoop(ScheduledLoop):
             self.runner.dispatch(ExecutorFailed(job.id, refused=is_declined, is_outage=True))
         elif step.action in (Action.TRY_PEERS, Action.TRY_ANY):
             self.was_refused = True
-            job.only_at = step.peers
+            job.send_to(step.peers)
             self._resubmit(job)
         return True
 
@@ -150,11 +150,12 @@ class MarketLoop(ScheduledLoop):
                     assignment = await self._ask_idle_sellers(assignment)
                     break
                 case Recourse.ASK_ALL_SELLERS:
-                    job.only_at, self._has_asked_sellers = self._sellers(), True
+                    job.send_to(self._sellers(), is_stranded=True)
+                    self._has_asked_sellers = True
                 case Recourse.ASK_AVOIDED_SELLERS:
                     self._search.is_last_resort = True
                 case Recourse.TRY_OWN_ENGINE:
-                    job.only_at = ()
+                    job.send_to(())
                 case Recourse.WAIT_FOR_BUDGET:
                     assignment, may_wait = await self._wait_for_budget(assignment), False
                     continue
@@ -170,7 +171,7 @@ class MarketLoop(ScheduledLoop):
             sellers=not (job.only_at or self._has_asked_sellers) and bool(self._sellers()),
             avoided_sellers=any(peer in job.only_at and peer not in job.replies for peer in avoided),
             freed_budget=may_wait and not job.has_deadline and bool(self._delegation_client.blocked_by_escrows(job)),
-            own_engine=bool(job.only_at and (job.own_context or self._has_asked_sellers)) and not self.was_refused,
+            own_engine=bool(job.only_at and (job.own_context or job.is_stranded or job.is_overflow)) and not self.was_refused,
         )
 
     def _sellers(self) -> list[str]:
@@ -185,15 +186,15 @@ class MarketLoop(ScheduledLoop):
         job = self.job
         records = [record for peer in self._sellers() if (record := self._market.node.directory.get(peer))]
         idle = [one for one in records if one.wait_s < IDLE_WAIT_S and not (one.capacity and one.capacity.withdrawn)]
-        if not idle:
+        price_micro = payment.reserve_micro(self.runner.terms, job.facts.prompt, job.facts.most, job.facts.tier)
+        if not idle or self.runner.view.balance().free_micro < price_micro:
             return rejection
-        job.only_at = [record.id for record in sorted(idle, key=attrgetter("usage"))[:MAX_IDLE_SELLERS]]
-        job.is_overflow = True
+        job.send_to([record.id for record in sorted(idle, key=attrgetter("usage"))[:MAX_IDLE_SELLERS]], is_overflow=True)
         self._resubmit(job)
         assignment = await self._wait_for_executor()
         if isinstance(assignment, Peer):
             return assignment
-        job.only_at, job.is_overflow = (), False
+        job.send_to(())
         return rejection
 
     async def _wait_for_executor(self) -> Assignment:

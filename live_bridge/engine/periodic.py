@@ -75,6 +75,7 @@ class PeriodicTasks:
         self._policy_runner = node.policy_runner
         self._metrics = node.metrics
         self._status = node.status
+        self._directory = node.directory
         self._settings = node.settings
         self._engines = engines
         self._reporters: dict[int, LoadReporter] = {}
@@ -139,9 +140,15 @@ class PeriodicTasks:
                 reporter = self._reporters[monitor.index] = LoadReporter(self._runner, monitor, monitor.settings or self._settings)
             reporter.report()
         is_down = view.is_down()
-        may_buy = is_down and self._policy_runner.name != "local_only" and bool(view.peers_with_status(ALIVE))
+        may_buy = is_down and self._policy_runner.name != "local_only" and self._has_seller()
         self._engines.rescue(elsewhere=may_buy if is_down else any(one.node.power == STARTING for one in view.engines()))
         self._metrics.engine(not is_down, self._engines.age_s)
+
+    def _has_seller(self) -> bool:
+        """Whether a live peer may serve one of the engines' models."""
+        own = {model for monitor in self._engines.monitors for model in monitor.offered_models()}
+        listed = map(self._directory.models_of, self._runner.view.peers_with_status(ALIVE))
+        return any(not (own and models and own.isdisjoint(models)) for models in listed)
 
     def _report_monitors(self) -> None:
         for monitor, engine in zip(self._engines.monitors, self._runner.view.engines(), strict=False):

@@ -47,9 +47,9 @@ def _of_latest_attempt(name: str) -> Any:
 class InFlightRequest:
     __slots__ = (
         "__weakref__", "_pending", "_waiter", "answered_s", "answerer", "arrived_s", "attempt", "attempts", "body", "cached_tokens",
-        "duplicate", "engine", "engines", "executor", "facts", "headers", "id", "is_overflow", "is_patient", "is_pinned", "keep",
-        "keep_alive", "may_hide_tokens", "only_at", "order", "own_context", "path", "refused_fields", "replies", "restricted",
-        "samples", "sink", "turn",
+        "duplicate", "engine", "engines", "executor", "facts", "headers", "id", "is_overflow", "is_patient", "is_pinned",
+        "is_stranded", "keep", "keep_alive", "may_hide_tokens", "only_at", "order", "own_context", "path", "refused_fields",
+        "replies", "restricted", "samples", "sink", "turn",
     )  # fmt: skip
     first_s: float = _of_latest_attempt("first_s")
     tokens: int = _of_latest_attempt("tokens")
@@ -98,6 +98,7 @@ class InFlightRequest:
         self.own_context = 0  # tokens that the own engine holds of its model; 0 = unknown
         self.is_pinned = False  # to the own engines: they store its response, or its route is not shared
         self.only_at: Sequence[str] = ()  # peers that can execute it, if the own engine cannot
+        self.is_stranded = False  # the own engine could, but is down
         self.is_overflow = False  # it can, but too late, so those peers take it only if they are nearly idle
         self.restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
         self.refused_fields: frozenset[str] = frozenset()  # by any peer
@@ -121,6 +122,10 @@ class InFlightRequest:
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":
         """Create the in-flight request of a client's HTTP request."""
         return cls(job_id, request.path, engine_headers(request), request.body, facts, arrived_s)
+
+    def send_to(self, peers: Sequence[str], *, is_stranded: bool = False, is_overflow: bool = False) -> None:
+        """Say which peers must execute it, and why; without peers, the market's rules choose again."""
+        self.only_at, self.is_stranded, self.is_overflow = peers, is_stranded, is_overflow
 
     def begin_attempt(self, executor: Executor) -> Attempt:
         self.attempt = Attempt(executor, time.monotonic())

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import sys
 import time
 from collections.abc import Callable
 
@@ -17,19 +18,26 @@ PATIENCE_S = 3600.0
 """After so long, the system time counts without a witness."""
 
 
+def _uptime_s() -> float:
+    """Return a monotonic time that, on Linux, also runs while the host is suspended: waking is no step of its clock."""
+    if sys.platform != "linux":
+        return time.monotonic()
+    return time.monotonic() + round(time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC))
+
+
 class SteadyClock:
     """Unix time that ignores a step of the system time until a witness confirms it. It never takes a witness's own time."""
 
     def __init__(self, unix_s: Callable[[], float]) -> None:
         self._unix_s = unix_s
-        self._started_s = self._trusted_s = time.monotonic()
+        self._started_s = self._trusted_s = _uptime_s()
         self._offset_s = unix_s() - self._started_s
         self._doubted_until_s = -math.inf
         self._last_entry_s = math.nan  # while no witness has confirmed a doubted start
         self._contradiction = ""
 
     def __call__(self) -> float:
-        now_s = time.monotonic()
+        now_s = _uptime_s()
         offset_s = self._unix_s() - now_s
         is_correction = abs(now_s + offset_s - self._last_entry_s) < abs(now_s + self._offset_s - self._last_entry_s)
         if abs(offset_s - self._offset_s) < STEP_S or is_correction or now_s > self._trusted_s + PATIENCE_S:
@@ -45,10 +53,10 @@ class SteadyClock:
         """After a start, a wrong clock looks like a long downtime. Wait for a witness, and follow steps towards the last entry."""
         self._last_entry_s = last_entry_s
         if has_witnesses:
-            self._doubted_until_s = time.monotonic() + WITNESS_S
+            self._doubted_until_s = _uptime_s() + WITNESS_S
 
     def witness(self, unix_s: float) -> None:
-        now_s = time.monotonic()
+        now_s = _uptime_s()
         lead_s = self._unix_s() - unix_s
         steady_lead_s = self() - unix_s
         if min(abs(lead_s), abs(steady_lead_s)) < AGREEMENT_S:
@@ -63,7 +71,7 @@ class SteadyClock:
 
     async def until_trusted(self) -> None:
         """Raise StoreError while the only witnesses contradict this clock."""
-        while time.monotonic() < self._doubted_until_s:
+        while _uptime_s() < self._doubted_until_s:
             if self._contradiction:
                 raise StoreError(self._contradiction)
             await asyncio.sleep(0.05)

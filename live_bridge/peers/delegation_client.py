@@ -177,7 +177,8 @@ class DelegationClient:
                 is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and job.replies[peer] == LEDGER_AWAY and was_away)
                 answer = "refused" if is_final else "declined"
                 self._spawn(self._withdraw(job_id, peer))
-        if job.is_overflow and answer in {"busy", "declined"}:
+        is_engine_back = job.is_stranded and not self._runner.view.is_down(job.engines)
+        if answer != "accepted" and (job.is_overflow or is_engine_back):
             answer = "refused"
         if is_wanted:
             self._metrics.offer("sent", "declined" if answer in {"busy", "refused"} else answer)
@@ -353,7 +354,9 @@ class DelegationClient:
             details = Details(max(config.slo_s[tier] - self._remaining_s(job), 0.0), config.ttft_s[tier], config.tpot_s[tier])
             if turn and (is_offer or turn.host == peer):
                 details = details._replace(session=turn.session, shared_tokens=turn.shared_tokens if turn.host == peer else 0)
-            message |= details._replace(wants_learned_quote=int(self._runner.view.wants_learned_quote(job.id)))._asdict()
+            message |= details._asdict()
+        if self._runner.view.wants_learned_quote(job.id):
+            message["wants_learned_quote"] = True
         return message
 
     def _remaining_s(self, job: InFlightRequest) -> float:

@@ -37,10 +37,20 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.wallet import Wallet, verify_duel_result
+from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS as MAX_ABANDONED_STARTS  # noqa: PLC0414 - a released name
 from live_bridge.peers.abandoned_starts import AbandonedStarts
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, Price, RequestFinished, WorkReceived
+from live_bridge.scheduler.events import (
+    WANTS_LEARNED_QUOTE,
+    Accept,
+    Details,
+    DuelFinished,
+    OfferReceived,
+    Price,
+    RequestFinished,
+    WorkReceived,
+)
 from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fixed_ask, read_coverage
 from live_bridge.trade.billing import Progress
 from live_bridge.trade.books import Books
@@ -77,6 +87,24 @@ class _Lengths:
 
     forecast: float = 0.0
     answer: float = 0.0
+
+
+_FLAGS = "needs_peer", "is_overflow", "wants_learned_quote"
+"""The origin's engines cannot execute the work; they can, but too late; all its bidders have a learned quote."""
+
+
+class _FlaggedOffer(Offer):
+    """`Offer` is a released tuple, and gains no fields."""
+
+    flags: set[str]
+
+
+def _has_flag(offer: Offer, flag: str) -> bool:
+    return isinstance(offer, _FlaggedOffer) and flag in offer.flags
+
+
+def details_of(offer: Offer) -> list[Any]:
+    return [*offer.details, WANTS_LEARNED_QUOTE] if _has_flag(offer, "wants_learned_quote") else [*offer.details]
 
 
 class PaidWork(NamedTuple):
@@ -246,8 +274,10 @@ class DelegationServer:
         """Return whether the origin has no engine for the work: this node takes it whenever it has room."""
         if self._policy_runner.name == "local_only":
             return False
-        if offer.needs_peer or offer.model not in self._models.own:
-            return offer.needs_peer
+        if _has_flag(offer, "needs_peer"):
+            return True
+        if offer.model not in self._models.own:
+            return False
         record = self._directory.get(origin)
         context = record.models.get(offer.model) if record else None
         if context is None:
@@ -255,7 +285,7 @@ class DelegationServer:
         return 0 < context < min(offer.prompt_tokens + offer.max_tokens, self._models.context(offer.model))
 
     def _takes_overflow(self, offer: Offer) -> bool:
-        if not offer.is_overflow or self._policy_runner.name == "local_only":
+        if not _has_flag(offer, "is_overflow") or self._policy_runner.name == "local_only":
             return False
         return self._runner.view.is_nearly_idle(self.engines_for(offer))
 
@@ -287,7 +317,7 @@ class DelegationServer:
             event.needs_price = callable(ask)
         else:
             event = OfferReceived(offer.id, origin, offer.tier, offer.prompt_tokens, offer.forecast_tokens, offer.remaining_s, True)
-        event.details, event.has_deadline = offer.details.as_logged(), offer.has_deadline
+        event.details, event.has_deadline = details_of(offer), offer.has_deadline
         answer = runner.dispatch(event)
         if Accept(offer.id) not in answer:
             return False
@@ -538,8 +568,9 @@ def offer_of(message: SignedRequest) -> Offer | None:
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
                 rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
-                needs = more.get("needs_peer") is True, more.get("is_overflow") is True
-                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest, *needs)
+                offer = _FlaggedOffer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
+                offer.flags = {flag for flag in _FLAGS if more.get(flag) is True}
+                return offer
     return None
 
 

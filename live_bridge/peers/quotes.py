@@ -16,7 +16,7 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.server import Response
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
-from live_bridge.peers.delegation_server import DelegationServer, other_terms
+from live_bridge.peers.delegation_server import DelegationServer, details_of, other_terms
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import AskQuotes, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
 from live_bridge.token_bucket import TokenBucket
@@ -123,7 +123,7 @@ class QuoteExchange:
             origin, cost = message.sender, None
             reply = other_terms(message, runner.terms) or server.refusal(origin, offer)
             if not reply:
-                details = offer.details.as_logged()
+                details = details_of(offer)
                 asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, details)
                 asked.is_only_here, asked.has_deadline = server.is_only_here(origin, offer), offer.has_deadline
                 asked.engines = server.engines_for(offer)

@@ -63,11 +63,10 @@ class Details(NamedTuple):
     tpot_slo_s: float = 0.0
     session: int = 0
     shared_tokens: int = 0  # only for the host of the turn before
-    wants_learned_quote: int = 0  # otherwise it compares quotes by the formula
 
-    def as_logged(self) -> list[float]:
-        """Without learned quotes, a log stays as release 0.11.0 writes it."""
-        return list(self if self.wants_learned_quote else self[:-1])
+
+WANTS_LEARNED_QUOTE = "learned"
+"""Follows the fields of Details in an event, unless the origin compares quotes by the formula."""
 
 
 @dataclass(slots=True)

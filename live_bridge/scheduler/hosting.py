@@ -1,5 +1,8 @@
 """Work for peers: quote it, accept or decline its offer, and queue it when it arrives."""
 
+from collections.abc import Sequence
+from typing import Any
+
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.tables import SELF, PeerTable
@@ -20,20 +23,21 @@ class Hosting:
         self.peers = peers
         self.income: dict[int, int] = {}  # price of accepted work (micro-credits), by slot
 
-    def _add_details(self, r: int, details: on.Details) -> None:
+    def _add_details(self, r: int, told: Sequence[Any]) -> on.Details:
+        details = on.Details(*told[: len(on.Details._fields)])
         record = self.world.request[r]
         record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
         record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
-        record.wants_formula = int(not details.wants_learned_quote)
+        record.wants_formula = int(on.WANTS_LEARNED_QUOTE not in told)
         if self.autoscaler.limits.counts_request_age:
             record.offered_s = record.arrival_s  # that is now; quotes forecast the prefill backlog for this time
+        return details
 
     def quote(self, asked: on.QuoteRequested, now: float) -> list[on.Command]:
-        details = on.Details(*asked.details)
         r = self.requests.open(
             asked.request, NONE, asked.tier, (asked.prompt_tokens, asked.forecast_tokens), now, asked.remaining_s
         )
-        self._add_details(r, details)
+        details = self._add_details(r, asked.details)
         self.world.request[r].arrival_s -= details.age_s
         engine = self.placement.choose_among(r, asked.engines, now)
         engine.load.list_running()
@@ -56,8 +60,7 @@ class Hosting:
         remaining_s = offer.remaining_s if offer.is_vote else min(offer.remaining_s, slo_s)
         r = self.requests.open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
         self.requests.max_tokens[r] = offer.max_tokens
-        details = on.Details(*offer.details)
-        self._add_details(r, details)
+        details = self._add_details(r, offer.details)
         if self.autoscaler.limits.counts_request_age and not offer.is_vote:
             self.world.request[r].arrival_s -= min(details.age_s, slo_s - max(remaining_s, 0.0))  # a peer can claim any age
         engine = self.placement.choose_among(r, offer.engines, now)

@@ -29,8 +29,6 @@ class Offer(NamedTuple):
     details: Details = Details()
     fields: frozenset[str] = frozenset()  # restricted ones that the request has
     has_deadline: bool = True
-    needs_peer: bool = False  # the origin's own engines cannot execute it
-    is_overflow: bool = False  # they can, but too late
 
 
 class Coverage(NamedTuple):

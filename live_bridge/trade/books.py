@@ -75,6 +75,7 @@ INSERT INTO spending SELECT day, ? - held_micro FROM unsettled WHERE hold_id = ?
 ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro
 """
 _MAX_UNWRITTEN = 100_000
+_MANY_UNWRITTEN, _RETRY_S = 1000, 5.0
 _Statement = tuple[str, tuple[object, ...]]
 
 
@@ -146,6 +147,7 @@ class Books:
         self._unix_s = unix_s
         self.is_failing = False
         self._unwritten: list[_Statement] = []
+        self._retry_s = 0.0
         self.turnover = Turnover()
         self.reserved_micro = 0
         """For running purchases by voucher. They end with the process, so this is not stored."""
@@ -194,6 +196,9 @@ class Books:
 
     def _write(self, *statements: _Statement, keep: bool = False) -> bool:
         """Execute statements in one transaction; return whether they are stored. With `keep`, later writes repeat failed ones."""
+        if len(self._unwritten) > _MANY_UNWRITTEN and time.monotonic() < self._retry_s:  # repeating them all blocks the node
+            self._keep(statements if keep else ())
+            return False
         try:
             with self._db:
                 for sql, values in (*self._unwritten, *statements):
@@ -202,12 +207,16 @@ class Books:
             if not self.is_failing:
                 _LOG.warning("%s: cannot be written: %s; a node with a budget buys nothing until it can", self._path, error)
             self.is_failing = True
-            if keep and isinstance(error, sqlite3.OperationalError) and len(self._unwritten) < _MAX_UNWRITTEN:
-                self._unwritten += statements
+            self._retry_s = time.monotonic() + _RETRY_S
+            self._keep(statements if keep and isinstance(error, sqlite3.OperationalError) else ())
         else:
             self.is_failing = False
             self._unwritten.clear()
         return not self.is_failing
+
+    def _keep(self, statements: tuple[_Statement, ...]) -> None:
+        if len(self._unwritten) < _MAX_UNWRITTEN:
+            self._unwritten += statements
 
     @property
     def today(self) -> str:

@@ -42,8 +42,8 @@ def willing_server():
     return Mock(new_offer=lambda *_: offer, refusal=lambda *_: {}, size_of=lambda *_: (10, 10))
 
 
-def cost_of(node, **details):
-    [quote] = node.handle(on.QuoteRequested("ann.9", PATIENT, 8000, 10, 200.0, list(on.Details(**details))), 0.0)
+def cost_of(node, *flags, **details):
+    [quote] = node.handle(on.QuoteRequested("ann.9", PATIENT, 8000, 10, 200.0, [*on.Details(**details), *flags]), 0.0)
     return quote.cost
 
 
@@ -228,7 +228,7 @@ def with_learned_quote(node):
 
 async def test_a_seller_quotes_by_the_formula_unless_the_buyer_wants_its_learned_quote():
     node, server = with_learned_quote(scheduler(terms=TERMS)), willing_server()
-    assert cost_of(scheduler(terms=TERMS)) == cost_of(node) < cost_of(node, wants_learned_quote=1)
+    assert cost_of(scheduler(terms=TERMS)) == cost_of(node) < cost_of(node, on.WANTS_LEARNED_QUOTE)
     await quotes.QuoteExchange(context(runner=runner_of(node)), Mock(), Mock(), server, []).answer(Mock(sender="ann"), Mock())
     assert server.reply.call_args.args[3]["has_learned_quote"]
 

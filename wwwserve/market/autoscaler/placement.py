@@ -60,7 +60,8 @@ def bid(world: quotes.Tables, host: int, request: Request, is_busy: bool, now: f
     if readiness(node, now) in (IS_RELEASED, IS_DOWN):
         return node.token_cost, 0.0
     features = quotes.features_of(world, host, request, now)
-    cost = quotes.cost_of(world, host, request, features, _OTHER_TIER_MARKUP if leaves_to_others(node, request.tier) else 0.0)
+    markup = _OTHER_TIER_MARKUP if leaves_to_others(node, request.tier) else 0.0
+    cost = quotes.cost_of(world, host, features, markup, request.wants_formula)
     share = 1.0 if is_busy or request.shared_tokens > 0 else 1.0 - 1.0 / math.sqrt(1.0 + node.experience)
     return share * cost, share * features.completion_s
 

@@ -193,12 +193,13 @@ class Node:
     def _describe(self, request):
         """Return the record of an own request, and what a peer is told of it."""
         record, now = self.world.request[self.scheduler.slots[request]], self.network.now
+        flags = [] if record.wants_formula else [on.WANTS_LEARNED_QUOTE]
         return record, {
             "tier": record.tier,
             "prompt_tokens": record.prompt_tokens,
             "forecast_tokens": record.forecast_tokens,
             "remaining_s": record.deadline_s - now,
-            "details": [now - record.arrival_s, record.ttft_slo_s, record.tpot_slo_s, 0, 0, 1 - record.wants_formula],
+            "details": [now - record.arrival_s, record.ttft_slo_s, record.tpot_slo_s, 0, 0, *flags],
         }
 
     def _collect_quotes(self, request, sellers):
