@@ -73,7 +73,10 @@ class EngineDriver:
         """
         engine = self.settings.engine
         if engine.release == "sleep" and may_sleep and (has_served or not engine.can_restart):
-            if self._monitor.alive and self.may_run:
+            if not self._monitor.alive:  # the node itself may have been stalled
+                await self._monitor.poll()
+            is_only_way = self._monitor.is_silent and not (engine.is_launched or engine.stop_command)
+            if (self._monitor.alive or is_only_way) and self.may_run:
                 await self._post("/sleep?level=1&mode=wait")  # the default mode aborts the requests of other clients
                 self._monitor.was_asleep = True
                 return

@@ -91,7 +91,8 @@ class Pair:
 
     def has_outage(self, request, *others):
         path = {self.buyer, self.seller, *others} | self.cluster.relays(self.buyer, self.seller)
-        return bool(self.cluster.outages_of(path, request.sent_s, request.ended_s + TRANSIT_S))
+        outages = self.cluster.outages_of(path | {self.seller.engine}, request.sent_s, request.ended_s + TRANSIT_S)
+        return any(outage.parts != {self.seller.engine} for outage in outages)  # see accidents.without_trade
 
     def may_be_forgotten(self, request):
         """A debt is gone if the buyer loses its disk, and the receiver of the payment has lost or never got it."""

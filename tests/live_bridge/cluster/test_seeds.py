@@ -31,16 +31,16 @@ def event_logs(output):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "seed",
+    "options",
     [
-        pytest.param(23, id="the keeper crashes during a burst"),
-        pytest.param(12, id="a keeper that sells by escrow is restored"),
-        pytest.param(19, id="a takeover at fixed prices"),
-        pytest.param(26, id="the only engine of a node refuses"),
+        f"{ONE_INCIDENT} --seeds 12 --faults crash burst restore",
+        f"{ONE_INCIDENT} --seeds 19 --faults takeover refuse",
+        f"{ONE_INCIDENT} --seeds 1 --faults fill_disk damage_copy jump_clock",
+        pytest.param("--seeds 28 --market wwwserve", id="a node that was frozen puts its engine to sleep"),
     ],
 )
-def test_invariants_hold_after_overlapping_faults(seed):
-    run(f"{COMMAND} {ONE_INCIDENT} --seeds {seed}")
+def test_invariants_hold_after_overlapping_faults(options):
+    run(f"{COMMAND} {options}")
 
 
 @pytest.mark.slow
@@ -64,12 +64,12 @@ def test_each_month_gets_its_own_trades_after_an_hour_without_the_keeper():
     ],
 )
 def test_a_planted_bug_in_payments_is_found(bug, options, invariant):
-    assert invariant in run(f"{COMMAND} {ONE_INCIDENT} {options} --nodes 3 --rate 2 --plant {bug}", status=1)
+    assert invariant in run(f"{COMMAND} {ONE_INCIDENT} {options} --nodes 3 --rate 2 --policy constant --plant {bug}", status=1)
 
 
 @pytest.mark.long
 def test_a_planted_bug_in_retries_is_found_and_the_printed_command_repeats_it_with_identical_event_logs():
-    first = run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --plant never_replace_sellers", status=1)
+    first = run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --faults refuse crash_engine --plant never_replace_sellers", status=1)
     assert "requests_succeed_if_an_engine_is_able" in first
     second = run(re.search(r"repeat with: (.*)", first)[1], status=1)
     assert len(event_logs(first)) >= 4
