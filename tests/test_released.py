@@ -107,8 +107,9 @@ def eventually(query, *args):
     return query(*args)
 
 
-def served_by(url: str, model: str) -> str:
-    body = json.dumps({"model": model, "messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
+def served_by(url: str, model: str | None = None) -> str:
+    request = {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}
+    body = json.dumps(request | {"model": model} if model else request).encode()
     with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
         reply.read()
     return reply.headers["x-served-by"][:8]
@@ -244,7 +245,6 @@ def test_a_network_founded_today_with_quotes_has_only_the_terms_that_0_3_0_knows
 @data_of("0.3.0")
 def test_the_founder_and_the_member_of_0_3_0_restart_and_trade(release: Path) -> None:
     address = "127.0.0.1:22111"  # in the signed list of members; the member starts only when the founder has this port
-    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
     with (
         node(
             "--engine=fake",
@@ -256,13 +256,7 @@ def test_the_founder_and_the_member_of_0_3_0_restart_and_trade(release: Path) ->
         ) as url,
         node("--engine=fake", "--data-dir=member", "--profile=a100_qwen3_32b", "--policy=constant:4-0-4"),
     ):
-        deadline = time.monotonic() + 30.0
-        while True:
-            with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
-                reply.read()
-            if reply.headers["x-served-by"].startswith("0bf3394c"):
-                break
-            assert time.monotonic() < deadline, "the member serves no request of the founder"
+        assert eventually(lambda: served_by(url) == "0bf3394c"), "the member serves no request of the founder"
         members = live_bridge("members", "--data-dir=founder")
     assert re.search(r"founder .*keeper", members) and re.search(r"member .*member", members), members
     audit = live_bridge("ledger", "audit", "founder/ledger.sqlite")
@@ -288,16 +282,11 @@ def test_the_fleet_of_0_4_0_restarts_with_its_paused_engine(release: Path, monke
         with socket.socket() as a, socket.socket() as b:
             return [one.connect_ex(("127.0.0.1", port)) == 0 for one, port in zip((a, b), ports, strict=True)]
 
-    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
     with node("--config=node.yaml", "--data-dir=node", *policy) as url:
-        with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
-            assert reply.headers["x-served-by"].startswith("ee28da4c")
+        assert served_by(url) == "ee28da4c"
         assert listening() == [False, True]
         live_bridge("resume", "a", "--config", "node.yaml")
-        deadline = time.monotonic() + 45.0
-        while not listening()[0]:
-            assert time.monotonic() < deadline, "the resumed engine does not start"
-            time.sleep(0.05)
+        assert eventually(lambda: listening()[0]), "the resumed engine does not start"
     assert listening() == [False, False]
     assert "1020.000000 credits" in live_bridge("ledger", "audit", "node/ledger.sqlite")
 
@@ -311,10 +300,7 @@ def test_the_providers_of_0_5_0_restart_and_trade_at_their_price(release: Path) 
     with node("--config=founder.yaml") as url:
         own = models(url)
         with node("--config=member.yaml"):
-            deadline = time.monotonic() + 30.0
-            while not (offered := models(url) - own):
-                assert time.monotonic() < deadline, "the founder does not list the member's model"
-                time.sleep(0.1)
+            offered = eventually(lambda: models(url) - own)
             assert served_by(url, offered.pop()) == "d060cfca"
     assert member_wealth() == pytest.approx(50_022.5, abs=1e-6)
 

@@ -9,16 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from live_bridge.clock import Clock
+from tests.live_bridge.ledger.helpers import FakeWallClock
 
 SPEEDS = st.floats(0.01, 1000.0)
-
-
-class FakeWallClock:
-    def __init__(self) -> None:
-        self.s = 1e6
-
-    def __call__(self) -> float:
-        return self.s
 
 
 def test_a_clock_begins_at_zero_whatever_the_machines_says() -> None:

@@ -26,7 +26,6 @@ from live_bridge.config import (
 from wwwserve.conf import ConfigError
 
 ROOT = Path(__file__).parents[2]
-DEFAULT = ROOT / "conf" / "live" / "node.yaml"
 
 
 def settings(**overrides: Any) -> NodeSettings:

@@ -88,33 +88,28 @@ def check_that_all_was_told(ask: Ask, answers: list[Any]) -> None:
 
 @pytest.mark.promise("S3", "V2")
 @pytest.mark.long
-def test_the_client_gets_from_a_node_what_it_gets_from_the_engine(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine(as_vllm) as mine,
-            Engine(as_vllm) as theirs,
-            running_nodes(
-                tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], peers={"allowed_fields": ["guided"]}, **steady()
-            ) as nodes,
-            user_of(theirs.url) as direct,
-            user_of(nodes.urls[1]) as near,
-            user_of(nodes.urls[0]) as far,
-        ):
-            for ask in ASKS:
-                answers = [await told(user, ask) for user in (direct, near, far)]
-                check_that_all_was_told(ask, answers[0])
-                assert answers[0] == answers[1] == answers[2]
-            assert (len(mine.asked), len(theirs.asked)) == (0, 3 * len(ASKS))
-            keys = Counter(request.header(b"authorization") for request in theirs.asked)
-            assert keys == {b"Bearer sk-secret": len(ASKS), None: 2 * len(ASKS)}  # a user's key stays at the node
-            assert sum(request.header(b"accept-encoding") is not None for request in theirs.asked) == len(ASKS)
-            listed, [model] = (await far.models.list()).data, (await direct.models.list()).data
-            assert [one.model_dump().items() >= model.model_dump().items() for one in listed] == [True]
-            answers = [await begin(user, ASKS[0]) for user in (direct, near, far)]
-            assert {answer._request_id for answer in answers} == {"of-the-engine"}
-            await asyncio.to_thread(of_the_plain_client, nodes.urls[0])
-
-    asyncio.run(scene())
+async def test_the_client_gets_from_a_node_what_it_gets_from_the_engine(tmp_path: Path) -> None:
+    async with (
+        Engine(as_vllm) as mine,
+        Engine(as_vllm) as theirs,
+        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], peers={"allowed_fields": ["guided"]}, **steady()) as nodes,
+        user_of(theirs.url) as direct,
+        user_of(nodes.urls[1]) as near,
+        user_of(nodes.urls[0]) as far,
+    ):
+        for ask in ASKS:
+            answers = [await told(user, ask) for user in (direct, near, far)]
+            check_that_all_was_told(ask, answers[0])
+            assert answers[0] == answers[1] == answers[2]
+        assert (len(mine.asked), len(theirs.asked)) == (0, 3 * len(ASKS))
+        keys = Counter(request.header(b"authorization") for request in theirs.asked)
+        assert keys == {b"Bearer sk-secret": len(ASKS), None: 2 * len(ASKS)}  # a user's key stays at the node
+        assert sum(request.header(b"accept-encoding") is not None for request in theirs.asked) == len(ASKS)
+        listed, [model] = (await far.models.list()).data, (await direct.models.list()).data
+        assert [one.model_dump().items() >= model.model_dump().items() for one in listed] == [True]
+        answers = [await begin(user, ASKS[0]) for user in (direct, near, far)]
+        assert {answer._request_id for answer in answers} == {"of-the-engine"}
+        await asyncio.to_thread(of_the_plain_client, nodes.urls[0])
 
 
 def of_the_plain_client(url: str) -> None:
@@ -170,18 +165,15 @@ async def fail(user: "AsyncOpenAI", engine: Engine, far: bool) -> None:
 
 @pytest.mark.promise("V2")
 @pytest.mark.long
-def test_a_client_that_leaves_or_is_failed_sees_what_it_would_see_at_the_engine(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine() as mine,
-            Engine() as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
-        ):
-            mine.script = lambda request, response: theirs.script(request, response)  # noqa: PLW0108 - it changes
-            for at in (1, 0):
-                async with user_of(nodes.urls[at]) as user:
-                    await leave(user, theirs)
-                    await fail(user, theirs, far=at == 0)
-            assert len(mine.asked) == 2 + 3, "the 429 and 500 of the peer's own users, and what the peer has refused"
-
-    asyncio.run(scene())
+async def test_a_client_that_leaves_or_is_failed_sees_what_it_would_see_at_the_engine(tmp_path: Path) -> None:
+    async with (
+        Engine() as mine,
+        Engine() as theirs,
+        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
+    ):
+        mine.script = lambda request, response: theirs.script(request, response)  # noqa: PLW0108 - it changes
+        for at in (1, 0):
+            async with user_of(nodes.urls[at]) as user:
+                await leave(user, theirs)
+                await fail(user, theirs, far=at == 0)
+        assert len(mine.asked) == 2 + 3, "the 429 and 500 of the peer's own users, and what the peer has refused"

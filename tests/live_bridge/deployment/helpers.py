@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import signal
-import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -22,15 +21,12 @@ class Users:
     def __init__(self, nodes: RunningNodes, count: int = 2) -> None:
         self.place = nodes
         self.codes: Counter[int | str] = Counter()
-        self.slowest_s = 0.0
         self._tasks = [asyncio.create_task(self._ask_forever()) for _ in range(count)]
 
     async def _ask_forever(self) -> None:
         while True:
-            began_s = time.monotonic()
             code, _, _ = await self.place.ask(0)
             self.codes[code] += 1
-            self.slowest_s = max(self.slowest_s, time.monotonic() - began_s)
             await asyncio.sleep(0.05)
 
     async def stop(self) -> None:

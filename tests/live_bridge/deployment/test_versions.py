@@ -1,8 +1,11 @@
 """A node says which weights and which code it runs."""
 
+import hashlib
+import io
 import re
 import shutil
 import sys
+from contextlib import redirect_stdout
 from dataclasses import asdict
 
 import pytest
@@ -10,10 +13,11 @@ import pytest
 from live_bridge.config import node_settings
 from live_bridge.deployment import user_code
 from live_bridge.deployment.loading import load_deployment
-from tests.live_bridge.deployment.helpers import reloaded
-from tests.live_bridge.deployment.rollout import doctor, roll_out
-from tests.live_bridge.real_nodes import Engine, running_nodes
-from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, folder_of
+from live_bridge.scheduler.event_log import read
+from live_bridge.tools.doctor import examine
+from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, torn
+from tests.live_bridge.real_nodes import Engine, calm, running_nodes
+from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of
 from wwwserve.reserve_model import ReserveModel, linear_rule
 
 CLASS = """
@@ -32,9 +36,49 @@ def deployment(**settings):
     return load_deployment(node_settings(None, settings), 0)
 
 
+async def doctor(nodes, check):
+    with redirect_stdout(io.StringIO()) as out:
+        await examine(node_settings(nodes.data_dirs[0].parent / "config.yaml", {}))
+    return next(" ".join(line.split()) for line in out.getvalue().splitlines() if line.startswith(check))
+
+
+@pytest.mark.promise("R10")
 async def test_each_step_of_a_rollout_names_the_weights_that_run(tmp_path):
-    async with Engine() as engine:
-        await roll_out(tmp_path, engine)
+    """Under load, a second policy is deployed, then a broken one, and the first returns. No request fails."""
+    live = tmp_path / "ppo_wwwserve"
+
+    def install(shipped):
+        shutil.copytree(folder_of(shipped), live, dirs_exist_ok=True)
+        return hashlib.sha256((live / POLICY_FILE).read_bytes()).hexdigest()[:12]
+
+    async def check(checksum, verdict):
+        answered = users.codes.total()
+
+        async def has_served():
+            return users.codes.total() >= answered + 5
+
+        await nodes.until(has_served)
+        version, said = (await nodes.get("/status"))["policy_version"], await doctor(nodes, "policy")
+        assert version["checksum"] == checksum and checksum in said and said.startswith(f"policy {verdict}")
+        assert f'checksum="{checksum}",kind="policy"' in await nodes.get("/metrics")
+
+    first = install("ppo_provider_v3")
+    async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(live), last={"market": "open"}, **calm()) as nodes:
+        users = Users(nodes)
+        await check(first, "ok")
+        second = install("ppo_provider_v4")
+        await check(first, "wrong")
+        await reloaded(nodes, "success", lambda: None)
+        await check(second, "ok")
+        await reloaded(nodes, "rejected", lambda: torn(live))
+        await check(second, "wrong")
+        await reloaded(nodes, "success", lambda: install("ppo_provider_v3"))
+        await check(first, "ok")
+        await users.stop()
+    assert set(users.codes) == {200}
+    assert [line["policy_checksum"] for line in log_of(nodes) if line["what"] in ("ready", "reloaded")] == [first, second, first]
+    _, *lines = read(nodes.data_dirs[0] / "event_log.jsonl")
+    assert [event[1]["checksum"] for _, event, _ in lines if event[0] == "PolicyLoaded"] == [first, second, first]
 
 
 async def test_a_trained_reserve_is_known_by_its_weights(tmp_path):

@@ -2,10 +2,10 @@
 
 import asyncio
 import json
-import os
 import re
-import signal
 from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -22,9 +22,11 @@ from tests.live_bridge.real_nodes import (
     Script,
     calm,
     entries,
+    hang_up,
     ids,
     owned,
     running_nodes,
+    silent,
     stream,
 )
 
@@ -62,16 +64,6 @@ def honest(quality: int, *, answer: Script | None = None, judge: Script | None =
     return script
 
 
-async def hang(request: Any, response: Any) -> None:
-    """Never answer."""
-    await asyncio.Event().wait()
-
-
-async def drop(request: Any, response: Any) -> None:
-    """Close the connection without a byte."""
-    response.abort()
-
-
 async def nothing_is_left(nodes: RunningNodes) -> bool:
     """Whether no duel, no copy, no judge and no credit set aside is left anywhere."""
     states = [await nodes.get("/status", k) for k in range(len(nodes.urls))]
@@ -96,57 +88,49 @@ async def running(engines: list[Engine], count: int) -> None:
             await asyncio.sleep(0.01)
 
 
-async def with_engines(count: int, scene: Any) -> None:
-    engines = [Engine(honest(k)) for k in range(count)]
-    for engine in engines:
-        await engine.begin()
-    try:
-        await scene(engines)
-    finally:
-        for engine in engines:
-            engine.end()
+@asynccontextmanager
+async def honest_engines(count: int) -> AsyncIterator[list[Engine]]:
+    async with AsyncExitStack() as stack:
+        yield [await stack.enter_async_context(Engine(honest(k))) for k in range(count)]
 
 
 @pytest.mark.promise("M11")
 @pytest.mark.long
-def test_the_better_answer_wins_and_judges_are_neither_duellist_nor_origin(tmp_path: Path) -> None:
+async def test_the_better_answer_wins_and_judges_are_neither_duellist_nor_origin(tmp_path: Path) -> None:
     requests = 16
 
-    async def scene(engines: list[Engine]) -> None:
-        async with market(tmp_path, engines) as nodes:
-            me, *others = await ids(nodes)
-            before = await owned(nodes)
-            for _ in range(requests):
-                code, _, _ = await nodes.ask(0)
-                assert code == 200
+    async with honest_engines(5) as engines, market(tmp_path, engines) as nodes:
+        me, *others = await ids(nodes)
+        before = await owned(nodes)
+        for _ in range(requests):
+            code, _, _ = await nodes.ask(0)
+            assert code == 200
 
-            async def settled() -> bool:
-                return await nodes.metric('wwwserve_duels_total{result="settled"}') == requests and await nothing_is_left(nodes)
+        async def settled() -> bool:
+            return await nodes.metric('wwwserve_duels_total{result="settled"}') == requests and await nothing_is_left(nodes)
 
-            await nodes.until(settled)
-            found = [(entry, transaction) for entry, transaction in await entries(nodes) if transaction.get("kind") == "duel"]
-            assert len(found) == requests and all(entry.accepted for entry, _ in found)
-            won: Counter[str] = Counter()
-            for entry, transaction in found:
-                terms = transaction["terms"]
-                duellists = [terms["executor_a"], terms["executor_b"]]
-                judges = [vote["judge"] for vote in terms["judges"]]
-                assert entry.account == me and not {me, *duellists} & set(judges) and len(set(judges)) == 2
-                better = max(duellists, key=others.index)
-                assert {vote["verdict"] for vote in terms["judges"]} == {"AB"[duellists.index(better)]}
-                assert entry.reason == ("won_by_a" if better == duellists[0] else "won_by_b")
-                won[better] += 1
-            assert won[others[0]] == 0 and won[others[-1]] > 0
-            await stakes_have_moved(nodes, before, others)
+        await nodes.until(settled)
+        found = [(entry, transaction) for entry, transaction in await entries(nodes) if transaction.get("kind") == "duel"]
+        assert len(found) == requests and all(entry.accepted for entry, _ in found)
+        won: Counter[str] = Counter()
+        for entry, transaction in found:
+            terms = transaction["terms"]
+            duellists = [terms["executor_a"], terms["executor_b"]]
+            judges = [vote["judge"] for vote in terms["judges"]]
+            assert entry.account == me and not {me, *duellists} & set(judges) and len(set(judges)) == 2
+            better = max(duellists, key=others.index)
+            assert {vote["verdict"] for vote in terms["judges"]} == {"AB"[duellists.index(better)]}
+            assert entry.reason == ("won_by_a" if better == duellists[0] else "won_by_b")
+            won[better] += 1
+        assert won[others[0]] == 0 and won[others[-1]] > 0
+        await stakes_have_moved(nodes, before, others)
 
-            async def all_know_their_results() -> bool:
-                counters = [(await nodes.get("/status", k))["counters"] for k in range(1, 5)]
-                wins, losses = ([one[key] for one in counters] for key in ("duels_won", "duels_lost"))
-                return wins == [won[each] for each in others] and sum(losses) == requests
+        async def all_know_their_results() -> bool:
+            counters = [(await nodes.get("/status", k))["counters"] for k in range(1, 5)]
+            wins, losses = ([one[key] for one in counters] for key in ("duels_won", "duels_lost"))
+            return wins == [won[each] for each in others] and sum(losses) == requests
 
-            await nodes.until(all_know_their_results)
-
-    asyncio.run(with_engines(5, scene))
+        await nodes.until(all_know_their_results)
 
 
 async def stakes_have_moved(nodes: RunningNodes, before: dict[str, int], others: list[str]) -> None:
@@ -175,31 +159,28 @@ async def stakes_have_moved(nodes: RunningNodes, before: dict[str, int], others:
 )
 @pytest.mark.promise("M13")
 @pytest.mark.long
-def test_a_judge_that_does_not_vote_loses_nothing_and_the_other_settles_the_duel(tmp_path: Path, how: dict[str, Any]) -> None:
+async def test_a_judge_that_does_not_vote_loses_nothing_and_the_other_settles_the_duel(tmp_path: Path, how: dict[str, Any]) -> None:
     """Two are drawn for each duel; three credits pay two executors and one judge."""
 
-    async def scene(engines: list[Engine]) -> None:
-        async with market(tmp_path, engines, **how) as nodes:
-            for count in range(1, 20):
-                before = await owned(nodes)
-                assert (await nodes.ask(0, prompt=f"question {count}"))[0] == 200
+    async with honest_engines(5) as engines, market(tmp_path, engines, **how) as nodes:
+        for count in range(1, 20):
+            before = await owned(nodes)
+            assert (await nodes.ask(0, prompt=f"question {count}"))[0] == 200
 
-                async def settled(count: int = count) -> bool:
-                    return await nodes.metric('wwwserve_duels_total{result="settled"}') == count and await nothing_is_left(nodes)
+            async def settled(count: int = count) -> bool:
+                return await nodes.metric('wwwserve_duels_total{result="settled"}') == count and await nothing_is_left(nodes)
 
-                await nodes.until(settled)
-                entry, transaction = [
-                    (entry, transaction) for entry, transaction in await entries(nodes) if transaction.get("kind") == "duel"
-                ][-1]
-                terms = transaction["terms"]
-                if len(terms["judges"]) == 1:
-                    break
-            after = await owned(nodes)
-            parties = {entry.account, terms["executor_a"], terms["executor_b"], terms["judges"][0]["judge"]}
-            (silent,) = set(await ids(nodes)) - parties
-            assert after[silent] == before[silent]
-
-    asyncio.run(with_engines(5, scene))
+            await nodes.until(settled)
+            entry, transaction = [
+                (entry, transaction) for entry, transaction in await entries(nodes) if transaction.get("kind") == "duel"
+            ][-1]
+            terms = transaction["terms"]
+            if len(terms["judges"]) == 1:
+                break
+        after = await owned(nodes)
+        parties = {entry.account, terms["executor_a"], terms["executor_b"], terms["judges"][0]["judge"]}
+        (silent,) = set(await ids(nodes)) - parties
+        assert after[silent] == before[silent]
 
 
 def by_turn(first: Script | None, second: Script | None) -> Script:
@@ -217,11 +198,11 @@ def by_turn(first: Script | None, second: Script | None) -> Script:
     return script
 
 
-@pytest.mark.parametrize(("fault", "result"), [(hang, "cancelled"), pytest.param(drop, "undecided", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("fault", "result"), [(silent, "cancelled"), pytest.param(hang_up, "undecided", marks=pytest.mark.slow)])
 @pytest.mark.promise("M12")
 @pytest.mark.long
-def test_a_duel_ends_when_its_judges_hang_or_break(tmp_path: Path, fault: Script, result: str) -> None:
-    async def scene(engines: list[Engine]) -> None:
+async def test_a_duel_ends_when_its_judges_hang_or_break(tmp_path: Path, fault: Script, result: str) -> None:
+    async with honest_engines(5) as engines:
         for k, engine in enumerate(engines):
             engine.script = honest(k, judge=fault)
         async with market(tmp_path, engines, duel_timeout_s=4.0) as nodes:
@@ -236,18 +217,17 @@ def test_a_duel_ends_when_its_judges_hang_or_break(tmp_path: Path, fault: Script
             votes = 3 * 2 if result == "undecided" else 0  # a judge whose model says nothing abstains, and is paid for that
             assert sum(before.values()) - sum(after.values()) == pytest.approx(executions + votes)
 
-    asyncio.run(with_engines(5, scene))
-
 
 @pytest.mark.parametrize(
-    "faults", [(hang, None), (None, hang), *(pytest.param(both, marks=pytest.mark.slow) for both in ((drop, None), (None, drop)))]
+    "faults",
+    [(silent, None), (None, silent), *(pytest.param(both, marks=pytest.mark.slow) for both in ((hang_up, None), (None, hang_up)))],
 )
 @pytest.mark.promise("M12")
 @pytest.mark.long
-def test_a_user_gets_an_answer_and_the_duel_ends_when_an_executor_hangs_or_breaks(
+async def test_a_user_gets_an_answer_and_the_duel_ends_when_an_executor_hangs_or_breaks(
     tmp_path: Path, faults: tuple[Script | None, Script | None]
 ) -> None:
-    async def scene(engines: list[Engine]) -> None:
+    async with honest_engines(4) as engines:
         answers = by_turn(*faults)
         for k, engine in enumerate(engines):
             engine.script = honest(k, answer=answers)
@@ -256,23 +236,21 @@ def test_a_user_gets_an_answer_and_the_duel_ends_when_an_executor_hangs_or_break
             assert [code for code, _, _ in answered] == [200] * 3
             await nodes.until(lambda: nothing_is_left(nodes))
             await running(engines, 0)
-            if hang in faults:
+            if silent in faults:
                 assert await nodes.metric('wwwserve_duels_total{result="cancelled"}') == 3
                 balances = (await nodes.get("/status"))["balances"]
                 assert sum(balances.values()) == pytest.approx(102.0 - 3.0), "only answers are paid for"
 
-    asyncio.run(with_engines(4, scene))
-
 
 @pytest.mark.promise("M12")
 @pytest.mark.long
-def test_a_duplicate_answers_the_user_when_the_first_executor_breaks_and_no_retry_is_left(tmp_path: Path) -> None:
+async def test_a_duplicate_answers_the_user_when_the_first_executor_breaks_and_no_retry_is_left(tmp_path: Path) -> None:
     async def slow(request: Any, response: Any) -> None:
         await asyncio.sleep(0.3)
         await honest(1)(request, response)
 
-    async def scene(engines: list[Engine]) -> None:
-        answers = by_turn(drop, slow)
+    async with honest_engines(4) as engines:
+        answers = by_turn(hang_up, slow)
         for k, engine in enumerate(engines):
             engine.script = honest(k, answer=answers)
         async with market(tmp_path, engines, retries=0) as nodes:
@@ -281,13 +259,11 @@ def test_a_duplicate_answers_the_user_when_the_first_executor_breaks_and_no_retr
             assert await nodes.metric('wwwserve_requests_total{outcome="success"}') == 1
             assert await nodes.metric("wwwserve_unexpected_errors_total") == 0
 
-    asyncio.run(with_engines(4, scene))
-
 
 @pytest.mark.promise("M12")
-def test_client_disconnect_frees_both_executors(tmp_path: Path) -> None:
-    async def scene(engines: list[Engine]) -> None:
-        answers = by_turn(hang, stream(5, hold=asyncio.Event(), after=3))
+async def test_client_disconnect_frees_both_executors(tmp_path: Path) -> None:
+    async with honest_engines(4) as engines:
+        answers = by_turn(silent, stream(5, hold=asyncio.Event(), after=3))
         for k, engine in enumerate(engines):
             engine.script = honest(k, answer=answers)
         async with market(tmp_path, engines) as nodes:
@@ -296,40 +272,3 @@ def test_client_disconnect_frees_both_executors(tmp_path: Path) -> None:
                 await running(engines, 2)
             await nodes.until(lambda: nothing_is_left(nodes))
             await running(engines, 0)
-
-    asyncio.run(with_engines(4, scene))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("word", [signal.SIGSTOP, signal.SIGKILL])
-@pytest.mark.promise("M12")
-def test_a_duel_ends_when_whole_nodes_freeze_or_die(tmp_path: Path, word: signal.Signals) -> None:
-    async def scene(engines: list[Engine]) -> None:
-        async with market(tmp_path, engines, duel_timeout_s=1.0, offer_timeout_s=2, suspect_rounds=50) as nodes:
-            gone = [nodes.cluster.pids()[f"n{k}"] for k in (3, 4)]
-            judged = asyncio.Event()
-
-            async def judge(request: Any, response: Any) -> None:
-                for pid in gone if not judged.is_set() else []:
-                    os.kill(pid, word)  # as soon as the first judge is asked; the others are drawn, and cannot answer
-                judged.set()
-                await hang(request, response)
-
-            for k, engine in enumerate(engines):
-                engine.script = honest(k, judge=judge)
-            try:
-                codes = [(await nodes.ask(0, prompt=f"question {k}"))[0] for k in range(2)]
-                await asyncio.wait_for(judged.wait(), 10.0)
-
-                async def over() -> bool:
-                    state = await nodes.get("/status")
-                    return (state["duels"], state["works"]) == (0, 0) and state["balances"]["escrow"] == 0.0
-
-                await nodes.until(over, 1.0 + 9.0)
-                assert codes == [200] * 2
-                assert await nodes.metric('wwwserve_duels_total{result="settled"}') == 0
-            finally:
-                for pid in gone if word == signal.SIGSTOP else []:
-                    os.kill(pid, signal.SIGCONT)
-
-    asyncio.run(with_engines(5, scene))

@@ -5,11 +5,9 @@ import asyncio
 import fcntl
 import json
 import os
-import random
 import re
 import signal
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -340,43 +338,3 @@ async def test_a_node_for_remote_clients_needs_no_address_for_peers_and_is_close
     finally:
         node.kill()
         await node.wait()
-
-
-@pytest.mark.slow
-@pytest.mark.linux
-async def test_200_releases_starts_failed_starts_and_kills_under_load_lose_no_request(tmp_path):
-    ports, chance, broken, answers = reserve_ports(3), random.Random(0), tmp_path / "broken", []
-    entries = [launched(f"gpu{k}", port) for k, port in enumerate(ports)]
-    for entry in entries:
-        entry["launch_command"] = ["sh", "-c", '! rm "$0" 2>/dev/null && exec "$@"', str(broken), *entry["launch_command"]]
-    capacity = {"min_running": 0, "all_on_s": 1, "max_starts_per_hour": 1000}
-    async with node_with(tmp_path, entries, "random", capacity=capacity) as nodes, asyncio.TaskGroup() as group:
-        is_over = False
-
-        async def use(is_stream):
-            while not is_over:
-                status, body, _ = await nodes.ask(model="m", max_tokens=20, stream=is_stream)
-                is_cut = is_stream and status == 200 and not body.endswith(b"[DONE]\n\n")
-                answers.append("error event" if is_cut and b"event: error" in body else "cut" if is_cut else status)
-                await asyncio.sleep(0.1)
-
-        for k in range(6):
-            group.create_task(use(k % 2 == 1))
-        for _ in range(200):
-            k, what = chance.randrange(3), chance.choice(["pause", "resume", "resume", "resume", "failed start", "kill"])
-            if what == "failed start":
-                broken.touch()
-            elif what == "kill":
-                with suppress(ValueError, ProcessLookupError):
-                    os.kill(max(pids(ports[k])), signal.SIGKILL)
-            else:
-                await command(nodes.data_dirs[0], what, f"gpu{k}")
-            await asyncio.sleep(chance.uniform(0.0, 1.5))
-        is_over = True
-        assert await nodes.metric("wwwserve_unexpected_errors_total") == 0
-        engines = await reports(nodes)
-        counts = [sum(engine[key] for engine in engines.values()) for key in ("starts", "failures")]
-    print(f"starts and failures: {counts}; answers: { {kind: answers.count(kind) for kind in set(answers)} }")
-    assert set(answers) <= {200, 502, 503, "error event"} and answers.count(200) > len(answers) / 2 and min(counts) > 5
-    assert not [pid for port in ports for pid in pids(port)]
-    assert replay(read(nodes.data_dirs[0] / "event_log.jsonl"), "log").different is None

@@ -21,6 +21,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
 from tests.live_bridge.serving import serving
+from tests.live_bridge.tools.processes import running
 
 ENGINE = """
 import http.server, os, subprocess, sys, time
@@ -36,14 +37,6 @@ server = http.server.HTTPServer(("127.0.0.1", 0), Health)
 open({port_file!r}, "w").write(str(server.server_port))
 server.serve_forever()
 """
-
-
-def alive(pid: int) -> bool:
-    """Whether a process runs (a zombie does not)."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rsplit(")", 1)[1].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
 
 
 def wait_until(true: Callable[[], bool], seconds: float = 60.0) -> None:
@@ -98,10 +91,10 @@ def test_an_engine_is_ready_when_it_is_healthy_and_gone_when_stopped(tmp_path: P
         assert told[-1].startswith(f"{engine.url}: healthy after")
         assert engine.exit_status is None
         pids.append(child_of(tmp_path))
-        assert alive(pids[0])
+        assert running(pids[0])
 
     launched(tmp_path, script(tmp_path, ready_at=time.time() + 1.0), scenario)
-    wait_until(lambda: not alive(pids[0]))
+    wait_until(lambda: not running(pids[0]))
 
 
 @pytest.mark.linux
@@ -111,7 +104,7 @@ def test_an_engine_that_ends_early_is_an_error_with_its_last_words(tmp_path: Pat
             await engine.ready(client, 20.0, lambda text: None)
 
     launched(tmp_path, script(tmp_path, before="print('not enough memory', flush=True); sys.exit(3)"), scenario)
-    wait_until(lambda: not alive(child_of(tmp_path)))
+    wait_until(lambda: not running(child_of(tmp_path)))
 
 
 @pytest.mark.long
@@ -133,7 +126,7 @@ def test_an_engine_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
         await listening(engine, tmp_path)
 
     launched(tmp_path, words, scenario)
-    wait_until(lambda: not alive(child_of(tmp_path)))
+    wait_until(lambda: not running(child_of(tmp_path)))
 
 
 def test_a_command_that_is_not_there_is_reported(tmp_path: Path) -> None:
@@ -165,10 +158,10 @@ def test_nothing_outlives_a_node_however_it_ends(number: int, tmp_path: Path) ->
     words = [sys.executable, "-c", NODE, str(tmp_path / "engine.log"), *script(tmp_path)]
     node = subprocess.Popen(words, stderr=subprocess.DEVNULL, start_new_session=True)
     child = child_of(tmp_path)
-    assert alive(child)
+    assert running(child)
     node.send_signal(number)
     node.wait(60)
-    wait_until(lambda: not alive(child))
+    wait_until(lambda: not running(child))
 
 
 @pytest.mark.long

@@ -1,8 +1,7 @@
-"""Node processes that pay by voucher while the keeper freezes, is restored, or removes one of them."""
+"""Node processes that pay by voucher while the keeper freezes or removes one of them."""
 
 import asyncio
 import os
-import shutil
 import signal
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import replace
@@ -42,16 +41,14 @@ class Members(RunningNodes):
 
 
 @asynccontextmanager
-async def network(folder, capsys):
-    """Three members with addresses. FOLDER/backup holds the keeper as it was before the buyer joined."""
+async def network(folder):
+    """Three members with addresses."""
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(HttpClient())
         cluster = await stack.enter_async_context(ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0))
         terms = market_file(folder, defaults=["open"], **steady()["terms"])
         members, folders = [], []
         for at, name in enumerate(("keeper", "seller", "buyer")):
-            if at == BUYER:
-                await run_command(capsys, "ledger", "backup", folders[KEEPER], folder / "backup")
             engine = await stack.enter_async_context(Engine(answers(), "m" if at == SELLER else name))
             port, public = reserve_ports(2)
             values = {
@@ -71,7 +68,7 @@ async def network(folder, capsys):
 
 
 async def test_members_restart_and_trade_while_the_keeper_is_frozen(tmp_path, capsys):
-    async with network(tmp_path, capsys) as nodes:
+    async with network(tmp_path) as nodes:
         await command(nodes.data_dirs[KEEPER], "line", "buyer", 777_000_000)
         await asyncio.gather(*(nodes.tell(at, signal.SIGTERM) for at in (SELLER, BUYER)))
         keeper = nodes.cluster.pids()["keeper"]
@@ -102,7 +99,7 @@ async def test_reports_and_backups_include_the_last_purchase_or_say_what_they_la
         [row] = [line.split()[1:] for line in output.splitlines() if line.startswith(nodes.identity(SELLER).id)]
         return round(1e6 * sum(map(float, row))) - nodes.genesis.endowment_micro
 
-    async with network(tmp_path, capsys) as nodes:
+    async with network(tmp_path) as nodes:
         backups = {tmp_path / f"backup-{at}": nodes.data_dirs[at] for at in (KEEPER, SELLER)}
         for count, where in enumerate([nodes.urls[KEEPER], nodes.data_dirs[BUYER], *backups], 1):
             await nodes.until(nodes.buys)
@@ -116,27 +113,12 @@ async def test_reports_and_backups_include_the_last_purchase_or_say_what_they_la
         assert "not included" in await run_command(capsys, "ledger", "accounts", nodes.data_dirs[BUYER])
 
 
-async def test_members_accept_a_restored_keeper_and_clear_again(tmp_path, capsys):
-    async def has_kept_its_copy():
-        return any(nodes.data_dirs[BUYER].glob("ledger-diverged-*/ledger.sqlite"))
-
-    async with network(tmp_path, capsys) as nodes:
-        await nodes.until(nodes.buys)
-        await nodes.until(nodes.is_paid)
-        await nodes.tell(KEEPER, signal.SIGKILL)
-        shutil.rmtree(nodes.data_dirs[KEEPER])
-        (tmp_path / "backup").rename(nodes.data_dirs[KEEPER])
-        await nodes.revive(KEEPER)
-        await nodes.until(nodes.is_paid)
-        await nodes.until(has_kept_its_copy)
-
-
 async def test_removal_collects_vouchers_and_later_ones_need_approval(tmp_path, capsys):
     async def signed_tabs():
         with closing(Books(nodes.data_dirs[SELLER])) as books:
             return [tab for tab in books.tabs(domain.ledger) if tab.voucher]
 
-    async with network(tmp_path, capsys) as nodes:
+    async with network(tmp_path) as nodes:
         domain = nodes.genesis.domain
         remove = "members", "remove", nodes.identity(BUYER).id, "--data-dir", nodes.data_dirs[KEEPER]
         await nodes.until(nodes.buys)

@@ -88,108 +88,93 @@ def test_every_browser_gets_every_snapshot_it_has_time_for(run):
     run(scene())
 
 
-def test_a_stream_begins_with_the_words_and_the_latest_snapshot():
-    async def scene():
-        async with served() as (shown, port, _):
-            for k in range(3):
-                shown.publish(snapshot_of(k))
-            browser = await Browser.watch(port)
-            assert browser.words[b"event"] == b"words"
-            assert browser.words[b"retry"] == b"2000"
-            assert set(orjson.loads(browser.words[b"data"])) == {"accept", "forward", "commit", "price", "entries"}
-            assert orjson.loads((await browser.event())[b"data"])["now_s"] == 2.0
-            assert b"content-type: text/event-stream" in browser.head
-            assert b"cache-control: no-store" in browser.head
-            assert b"access-control" not in browser.head  # other sites' pages may not listen
+async def test_a_stream_begins_with_the_words_and_the_latest_snapshot():
+    async with served() as (shown, port, _):
+        for k in range(3):
+            shown.publish(snapshot_of(k))
+        browser = await Browser.watch(port)
+        assert browser.words[b"event"] == b"words"
+        assert browser.words[b"retry"] == b"2000"
+        assert set(orjson.loads(browser.words[b"data"])) == {"accept", "forward", "commit", "price", "entries"}
+        assert orjson.loads((await browser.event())[b"data"])["now_s"] == 2.0
+        assert b"content-type: text/event-stream" in browser.head
+        assert b"cache-control: no-store" in browser.head
+        assert b"access-control" not in browser.head  # other sites' pages may not listen
+        browser.leave()
+
+
+async def test_a_slow_browser_loses_old_snapshots_and_ends_with_the_newest():
+    async with served() as (shown, port, _):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=4096)
+        writer.write(b"GET /dashboard/events HTTP/1.1\r\nhost: x\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+        slow, quick = Browser(reader, writer), await Browser.watch(port)
+        big = {**SNAPSHOT, "events": [{"at_s": 0.0, "text": "x" * 200}] * 3000}
+        for k in range(40):  # 24 MB: more than the kernel holds for one connection
+            shown.publish({**big, "now_s": float(k)})
+            assert orjson.loads((await quick.event())[b"data"])["now_s"] == k
+        seen = []
+        await slow.event()
+        while not seen or seen[-1] != 39.0:
+            seen.append(orjson.loads((await slow.event())[b"data"])["now_s"])
+        assert seen == sorted(set(seen))
+        assert len(seen) < 30
+        for browser in (slow, quick):
             browser.leave()
-
-    asyncio.run(scene())
-
-
-def test_a_slow_browser_loses_old_snapshots_and_ends_with_the_newest():
-    async def scene():
-        async with served() as (shown, port, _):
-            reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=4096)
-            writer.write(b"GET /dashboard/events HTTP/1.1\r\nhost: x\r\n\r\n")
-            await reader.readuntil(b"\r\n\r\n")
-            slow, quick = Browser(reader, writer), await Browser.watch(port)
-            big = {**SNAPSHOT, "events": [{"at_s": 0.0, "text": "x" * 200}] * 3000}
-            for k in range(40):  # 24 MB: more than the kernel holds for one connection
-                shown.publish({**big, "now_s": float(k)})
-                assert orjson.loads((await quick.event())[b"data"])["now_s"] == k
-            seen = []
-            await slow.event()
-            while not seen or seen[-1] != 39.0:
-                seen.append(orjson.loads((await slow.event())[b"data"])["now_s"])
-            assert seen == sorted(set(seen))
-            assert len(seen) < 30
-            for browser in (slow, quick):
-                browser.leave()
-
-    asyncio.run(scene())
 
 
 @pytest.mark.long
-def test_browsers_that_never_read_cost_bounded_memory():
-    async def scene():
-        async with served() as (shown, port, _):
-            stuck = [await Browser.watch(port) for _ in range(20)]
-            for browser in stuck:
-                browser.reader._transport.pause_reading()
-            big = {**SNAPSHOT, "events": [{"at_s": 0.0, "text": "x" * 200}] * 1000}
-            for _ in range(60):
-                shown.publish(big)
-                await asyncio.sleep(0)
-            gc.collect()
-            tracemalloc.start()
-            before = tracemalloc.get_traced_memory()[0]
-            for _ in range(300):
-                shown.publish(big)
-                await asyncio.sleep(0)
-            grown = tracemalloc.get_traced_memory()[0] - before
-            tracemalloc.stop()
-            assert grown < 20 * dashboard.HELD * 250_000  # the queues, at most
-            for browser in stuck:
-                browser.leave()
-
-    asyncio.run(scene())
+async def test_browsers_that_never_read_cost_bounded_memory():
+    async with served() as (shown, port, _):
+        stuck = [await Browser.watch(port) for _ in range(20)]
+        for browser in stuck:
+            browser.reader._transport.pause_reading()
+        big = {**SNAPSHOT, "events": [{"at_s": 0.0, "text": "x" * 200}] * 1000}
+        for _ in range(60):
+            shown.publish(big)
+            await asyncio.sleep(0)
+        gc.collect()
+        tracemalloc.start()
+        before = tracemalloc.get_traced_memory()[0]
+        for _ in range(300):
+            shown.publish(big)
+            await asyncio.sleep(0)
+        grown = tracemalloc.get_traced_memory()[0] - before
+        tracemalloc.stop()
+        assert grown < 20 * dashboard.HELD * 250_000  # the queues, at most
+        for browser in stuck:
+            browser.leave()
 
 
-def test_a_disconnected_browser_is_forgotten():
-    async def scene():
-        async with served() as (shown, port, counts):
-            browsers = [await Browser.watch(port) for _ in range(8)]
-            assert len(shown._viewers) == 8
-            for browser in browsers[:5]:
-                browser.leave()
-            await until(lambda: len(shown._viewers) == 3)
-            shown.publish(SNAPSHOT)
-            for browser in browsers[5:]:
-                assert (await browser.event())[b"id"] == b"1"
-                browser.leave()
-            await until(lambda: len(shown._viewers) == 0)
-            assert "handler_failed" not in counts
-
-    asyncio.run(scene())
+async def test_a_disconnected_browser_is_forgotten():
+    async with served() as (shown, port, counts):
+        browsers = [await Browser.watch(port) for _ in range(8)]
+        assert len(shown._viewers) == 8
+        for browser in browsers[:5]:
+            browser.leave()
+        await until(lambda: len(shown._viewers) == 3)
+        shown.publish(SNAPSHOT)
+        for browser in browsers[5:]:
+            assert (await browser.event())[b"id"] == b"1"
+            browser.leave()
+        await until(lambda: len(shown._viewers) == 0)
+        assert "handler_failed" not in counts
 
 
-def test_more_browsers_than_the_bound_are_told_to_come_back():
-    async def scene():
-        async with served() as (shown, port, _):
-            browsers = [await Browser.watch(port) for _ in range(dashboard.MAX_VIEWERS)]
-            reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(b"GET /dashboard/events HTTP/1.1\r\nhost: x\r\n\r\n")
-            head = (await reader.readuntil(b"\r\n\r\n")).lower()
-            assert head.startswith(b"http/1.1 503")
-            assert b"retry-after: 5" in head
-            writer.transport.abort()
-            browsers[0].leave()
-            await until(lambda: len(shown._viewers) == dashboard.MAX_VIEWERS - 1)
-            browsers.append(await Browser.watch(port))
-            for browser in browsers[1:]:
-                browser.leave()
-
-    asyncio.run(scene())
+async def test_more_browsers_than_the_bound_are_told_to_come_back():
+    async with served() as (shown, port, _):
+        browsers = [await Browser.watch(port) for _ in range(dashboard.MAX_VIEWERS)]
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"GET /dashboard/events HTTP/1.1\r\nhost: x\r\n\r\n")
+        head = (await reader.readuntil(b"\r\n\r\n")).lower()
+        assert head.startswith(b"http/1.1 503")
+        assert b"retry-after: 5" in head
+        writer.transport.abort()
+        browsers[0].leave()
+        await until(lambda: len(shown._viewers) == dashboard.MAX_VIEWERS - 1)
+        browsers.append(await Browser.watch(port))
+        for browser in browsers[1:]:
+            browser.leave()
 
 
 def test_a_silent_feed_is_kept_open_by_comments(monkeypatch):
@@ -204,41 +189,35 @@ def test_a_silent_feed_is_kept_open_by_comments(monkeypatch):
     asyncio.run(scene())
 
 
-def test_closing_gives_what_is_held_says_farewell_and_ends_the_stream():
-    async def scene():
-        async with served() as (shown, port, _):
-            browser = await Browser.watch(port)
-            shown.publish(snapshot_of(1))
-            shown.publish(snapshot_of(2))
-            shown.close()
-            assert [(await browser.event())[b"id"] for _ in range(2)] == [b"1", b"2"]
-            assert (await browser.event())[b"event"] == b"bye"
-            assert await browser.event() is None
-            await until(lambda: len(shown._viewers) == 0)
-            reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(b"GET /dashboard/events HTTP/1.1\r\nhost: x\r\n\r\n")
-            assert (await reader.readline()).startswith(b"HTTP/1.1 503")
-            writer.transport.abort()
-            browser.leave()
-
-    asyncio.run(scene())
-
-
-def test_a_draining_server_is_not_held_up_by_browsers_once_the_feed_is_closed():
-    async def scene():
-        shown = DashboardStream()
-        server = HttpServer(shown.handle)
-        port = await server.listen("127.0.0.1", 0)
-        browsers = [await Browser.watch(port) for _ in range(3)]
+async def test_closing_gives_what_is_held_says_farewell_and_ends_the_stream():
+    async with served() as (shown, port, _):
+        browser = await Browser.watch(port)
+        shown.publish(snapshot_of(1))
+        shown.publish(snapshot_of(2))
         shown.close()
-        async with asyncio.timeout(60):
-            await server.drain(600.0)
-        for browser in browsers:
-            assert (await browser.event())[b"event"] == b"bye"
-            browser.leave()
-        await until(lambda: server.connections == 0)
+        assert [(await browser.event())[b"id"] for _ in range(2)] == [b"1", b"2"]
+        assert (await browser.event())[b"event"] == b"bye"
+        assert await browser.event() is None
+        await until(lambda: len(shown._viewers) == 0)
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"GET /dashboard/events HTTP/1.1\r\nhost: x\r\n\r\n")
+        assert (await reader.readline()).startswith(b"HTTP/1.1 503")
+        writer.transport.abort()
+        browser.leave()
 
-    asyncio.run(scene())
+
+async def test_a_draining_server_is_not_held_up_by_browsers_once_the_feed_is_closed():
+    shown = DashboardStream()
+    server = HttpServer(shown.handle)
+    port = await server.listen("127.0.0.1", 0)
+    browsers = [await Browser.watch(port) for _ in range(3)]
+    shown.close()
+    async with asyncio.timeout(60):
+        await server.drain(600.0)
+    for browser in browsers:
+        assert (await browser.event())[b"event"] == b"bye"
+        browser.leave()
+    await until(lambda: server.connections == 0)
 
 
 async def asked(method, target, headers=None):

@@ -58,62 +58,53 @@ async def collector() -> AsyncIterator[Collector]:
 
 
 @pytest.mark.promise("P16")
-def test_an_engine_gets_the_clients_trace_and_a_peer_does_not(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine() as mine,
-            Engine() as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
-        ):
-            await nodes.ask(1, headers=HEADERS)
-            await nodes.ask(0, headers=[*HEADERS, (b"x-stainless-os", b"Linux")])
-            near, far = theirs.asked
-            assert [near.header(name) for name, _ in HEADERS] == [value for _, value in HEADERS]
-            assert {name for name, _ in far.headers} <= {b"host", b"content-type", b"content-length"}
-
-    asyncio.run(scene())
+async def test_an_engine_gets_the_clients_trace_and_a_peer_does_not(tmp_path: Path) -> None:
+    async with (
+        Engine() as mine,
+        Engine() as theirs,
+        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
+    ):
+        await nodes.ask(1, headers=HEADERS)
+        await nodes.ask(0, headers=[*HEADERS, (b"x-stainless-os", b"Linux")])
+        near, far = theirs.asked
+        assert [near.header(name) for name, _ in HEADERS] == [value for _, value in HEADERS]
+        assert {name for name, _ in far.headers} <= {b"host", b"content-type", b"content-length"}
 
 
-def test_a_request_and_its_execution_are_spans_between_client_and_engine(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            collector() as traces,
-            Engine(stream(5)) as engine,
-            running_nodes(tmp_path, [engine], environment=traces.environment) as nodes,
-        ):
-            await nodes.ask(headers=HEADERS, prompt="a secret", model="stub", stream=True)
-            await nodes.until(lambda: asyncio.sleep(0, len(traces.spans) == 2))
-            execution, request = traces.spans
-            assert request.trace_id.hex() == execution.trace_id.hex() == TRACE
-            assert (request.parent_span_id.hex(), execution.parent_span_id) == (SPAN, request.span_id)
-            assert trace_of(engine.asked[0]) == (TRACE, execution.span_id.hex())
-            assert request.name == execution.name == "text_completion stub"
-            for at in (0, 1):
-                content = traces.attributes(at)
-                assert (content["gen_ai.request.model"], content["gen_ai.usage.output_tokens"]) == ("stub", 5)
-            assert b"secret" not in traces.raw
-
-    asyncio.run(scene())
+async def test_a_request_and_its_execution_are_spans_between_client_and_engine(tmp_path: Path) -> None:
+    async with (
+        collector() as traces,
+        Engine(stream(5)) as engine,
+        running_nodes(tmp_path, [engine], environment=traces.environment) as nodes,
+    ):
+        await nodes.ask(headers=HEADERS, prompt="a secret", model="stub", stream=True)
+        await nodes.until(lambda: asyncio.sleep(0, len(traces.spans) == 2))
+        execution, request = traces.spans
+        assert request.trace_id.hex() == execution.trace_id.hex() == TRACE
+        assert (request.parent_span_id.hex(), execution.parent_span_id) == (SPAN, request.span_id)
+        assert trace_of(engine.asked[0]) == (TRACE, execution.span_id.hex())
+        assert request.name == execution.name == "text_completion stub"
+        for at in (0, 1):
+            content = traces.attributes(at)
+            assert (content["gen_ai.request.model"], content["gen_ai.usage.output_tokens"]) == ("stub", 5)
+        assert b"secret" not in traces.raw
 
 
 @pytest.mark.long
-def test_a_peers_span_is_linked_but_not_in_the_clients_trace(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            collector() as traces,
-            Engine() as mine,
-            Engine() as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], environment=traces.environment, **steady()) as nodes,
-        ):
-            await nodes.ask(headers=HEADERS)
-            await nodes.until(lambda: asyncio.sleep(0, len(traces.spans) == 3))
-            of_client = [span for span in traces.spans if span.trace_id.hex() == TRACE]
-            [of_peer] = [span for span in traces.spans if span.trace_id.hex() != TRACE]
-            [link] = [link for span in of_client for link in span.links]
-            assert (link.trace_id, link.span_id) == (of_peer.trace_id, of_peer.parent_span_id)
-            assert trace_of(theirs.asked[0]) == (of_peer.trace_id.hex(), of_peer.span_id.hex())
-
-    asyncio.run(scene())
+async def test_a_peers_span_is_linked_but_not_in_the_clients_trace(tmp_path: Path) -> None:
+    async with (
+        collector() as traces,
+        Engine() as mine,
+        Engine() as theirs,
+        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], environment=traces.environment, **steady()) as nodes,
+    ):
+        await nodes.ask(headers=HEADERS)
+        await nodes.until(lambda: asyncio.sleep(0, len(traces.spans) == 3))
+        of_client = [span for span in traces.spans if span.trace_id.hex() == TRACE]
+        [of_peer] = [span for span in traces.spans if span.trace_id.hex() != TRACE]
+        [link] = [link for span in of_client for link in span.links]
+        assert (link.trace_id, link.span_id) == (of_peer.trace_id, of_peer.parent_span_id)
+        assert trace_of(theirs.asked[0]) == (of_peer.trace_id.hex(), of_peer.span_id.hex())
 
 
 def test_the_last_export_delays_an_exit_by_two_seconds_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,18 +115,15 @@ def test_the_last_export_delays_an_exit_by_two_seconds_at_most(monkeypatch: pyte
 
 
 @pytest.mark.long
-def test_a_node_serves_and_stops_though_nobody_collects_its_traces(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, LocalCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:
-            settings = {"engine": {"url": engine.url}, "policy": NEVER}
-            port, closed = reserve_ports(2)
-            alone = node("alone", tmp_path, port, settings, {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{closed}"})
-            await cluster.start([alone])
-            nodes = RunningNodes([alone], [], cluster, HttpClient())
-            assert (await nodes.ask())[0] == 200
-            assert await nodes.tell(0, signal.SIGTERM) == 0
-
-    asyncio.run(scene())
+async def test_a_node_serves_and_stops_though_nobody_collects_its_traces(tmp_path: Path) -> None:
+    async with Engine() as engine, LocalCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:
+        settings = {"engine": {"url": engine.url}, "policy": NEVER}
+        port, closed = reserve_ports(2)
+        alone = node("alone", tmp_path, port, settings, {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{closed}"})
+        await cluster.start([alone])
+        nodes = RunningNodes([alone], [], cluster, HttpClient())
+        assert (await nodes.ask())[0] == 200
+        assert await nodes.tell(0, signal.SIGTERM) == 0
 
 
 @pytest.mark.parametrize(

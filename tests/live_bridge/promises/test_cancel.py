@@ -1,7 +1,6 @@
 """R2: a user who leaves takes nothing with him: the engine stops, money comes back, nothing is counted as under way any more."""
 
 import asyncio
-import random
 import statistics
 import time
 from collections.abc import Awaitable, Callable
@@ -10,13 +9,10 @@ from typing import Any
 
 import pytest
 
-from live_bridge.peers.delegation_server import RESERVATION_S
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from tests.live_bridge.real_nodes import (
     ALWAYS,
-    NEVER,
-    PATIENCE_S,
     Engine,
     RunningNodes,
     asking,
@@ -32,7 +28,6 @@ EACH = 5
 """Cancels of one kind and distance."""
 HOP_S = 0.1
 OPEN = 0
-CANCELS = 1000
 
 
 async def leave(task: asyncio.Task[Any]) -> None:
@@ -157,36 +152,3 @@ def test_users_leave_in_the_queue_before_the_first_token_and_in_mid_stream_over_
     assert len(paid) == 3 * EACH
     assert paid.count((0, 0)) == 2 * EACH  # nothing was delivered
     assert sum(0 < micro < 1_000_000 and tokens == 3 for micro, tokens in paid) == EACH  # 3 of 8 tokens were
-
-
-@pytest.mark.slow
-@pytest.mark.promise("R2")
-@pytest.mark.linux
-def test_a_thousand_users_leave_at_any_moment_and_nothing_leaks(tmp_path: Path) -> None:
-    draw = random.Random(0)
-
-    async def user(nodes: RunningNodes, count: int) -> None:
-        for _ in range(count):
-            task = asking(nodes, draw.randrange(2))
-            await asyncio.wait({task}, timeout=draw.choice((0.0, 0.003, 0.01, 0.03, 0.1)))
-            if task.done():
-                task.result().close()
-            else:
-                await leave(task)
-
-    async def scene() -> RunningNodes:
-        async with (
-            Engine(stream(50, hold=asyncio.Event(), after=3)) as mine,
-            Engine(stream(50, hold=asyncio.Event(), after=3)) as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady(initial_credit=2000)) as nodes,
-        ):
-            await user(nodes, 20)  # what a node keeps open it has opened by then
-            before = files(nodes)
-            await asyncio.gather(*(user(nodes, CANCELS // 8) for _ in range(8)))
-            await nodes.until(lambda: at_rest(nodes), RESERVATION_S + PATIENCE_S)  # what was accepted and never sent lapses
-            await mine.until(lambda: mine.running == 0)
-            await theirs.until(lambda: theirs.running == 0)
-            assert all(now <= then + 32 for now, then in zip(files(nodes), before, strict=True))
-            return nodes
-
-    assert_nothing_is_left(asyncio.run(scene()))

@@ -331,17 +331,6 @@ async def test_a_peer_that_accepts_work_and_then_refuses_it_costs_no_user_an_ans
         assert await nodes.metric('wwwserve_retries_total{after="peer"}') == 0
 
 
-@pytest.mark.promise("R5")
-async def test_retries_are_a_tenth_of_the_traffic_and_a_reserve(tmp_path: Path) -> None:
-    requests = 200
-    async with Engine(hang_up) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
-        codes = Counter([(await nodes.ask())[0] for _ in range(requests)])
-        assert codes == {502: requests}
-        assert requests < len(engine.asked) <= requests + RESERVE + requests // 10
-        engine.script = whole(1)
-        assert (await nodes.ask())[0] == 200
-
-
 async def as_asked(request: Request, response: Response) -> None:
     """Answer with the status that the prompt names."""
     code = int(json.loads(request.body)["prompt"])

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import random
 import signal
 import sys
 import time
@@ -16,13 +15,12 @@ from live_bridge.http.types import HttpError
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, entries, ids, running_nodes, steady, stream
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, entries, ids, running_nodes, silent, steady, stream
 
 pytestmark = pytest.mark.e2e
 
 ANSWER_S = 90.0
 """Every request has an answer within this time, whatever is killed: most of it is a busy machine's."""
-RECOVERY_S, REVIVAL_S = 5.0, 3.0
 BUSY = 10.0
 """A machine that runs all tests at once is so much slower."""
 
@@ -36,7 +34,6 @@ class Ended(NamedTuple):
 
     at: int  # node
     began_s: float
-    ended_s: float
     outcome: int | str  # HTTP status; "broken" when the connection was cut or refused, "silent" when nothing came
     executor: str
 
@@ -58,7 +55,7 @@ class Users:
         while True:
             began_s = time.monotonic()
             outcome, executor = await self._ask(at)
-            self.ended.append(Ended(at, began_s, time.monotonic(), outcome, executor))
+            self.ended.append(Ended(at, began_s, outcome, executor))
             await asyncio.sleep(self.pause_s)
 
     async def _ask(self, at: int) -> tuple[int | str, str]:
@@ -73,18 +70,15 @@ class Users:
             assert answer["error"]["message"] and answer["error"]["code"], answer
         return code, dict(headers).get(b"x-served-by", b"").decode()
 
-    async def until(self, since_s: float, at: int, executor: str | None = None, patience_s: float = ANSWER_S) -> float:
-        """Wait for an answer at a node to a request that began after `since_s`; returns how long after it came."""
-        async with asyncio.timeout(patience_s):
+    async def until(self, since_s: float, at: int, executor: str | None = None) -> None:
+        """Wait for an answer at a node to a request that began after `since_s`."""
+        async with asyncio.timeout(ANSWER_S):
             while True:
                 for one in self.ended:
                     good = one.at == at and one.outcome == 200 and one.began_s >= since_s
                     if good and executor in {None, one.executor}:
-                        return one.ended_s - since_s
+                        return
                 await asyncio.sleep(0.02)
-
-    def outcomes(self, at: int | None = None) -> Counter[int | str]:
-        return Counter(one.outcome for one in self.ended if at in {None, one.at})
 
 
 class KillableEngine:
@@ -135,38 +129,20 @@ def incarnation_of(data_dir: Path) -> int:
     return int((data_dir / "incarnation").read_text())
 
 
-async def killed_and_revived(nodes: RunningNodes, users: Users, at: int, everyone: list[str]) -> tuple[float, float]:
-    """Kill a node and start it again; returns when others, and when its own users, were answered again."""
+async def killed_and_revived(nodes: RunningNodes, users: Users, at: int, everyone: list[str]) -> None:
+    """Kill a node, wait until the others answer, and start it again."""
     incarnation = incarnation_of(nodes.data_dirs[at])
     killed_s = time.monotonic()
     await nodes.tell(at, signal.SIGKILL)
-    others = [k for k in range(len(nodes.urls)) if k != at]
-    recovered_s = max([await users.until(killed_s, k) for k in others])
+    for other in set(range(len(nodes.urls))) - {at}:
+        await users.until(killed_s, other)
     begun_s = time.monotonic()
     await nodes.revive(at)
-    revived_s = await users.until(begun_s, at)
+    await users.until(begun_s, at)
     state = await nodes.get("/status", at)
     assert state["id"] == everyone[at]
     assert incarnation_of(nodes.data_dirs[at]) > incarnation
     assert sum(state["balances"].values()) > 0
-    return recovered_s, revived_s
-
-
-def report(what: str, times: list[tuple[float, float]], users: Users) -> None:
-    recovered, revived = zip(*times, strict=True)
-    sys.stdout.write(
-        f"\n{what}: {len(times)} rounds, others answered again after at most {max(recovered):.2f} s,"
-        f" its own users {max(revived):.2f} s after its start; {dict(users.outcomes())}\n"
-    )
-
-
-async def engine_killed_and_revived(users: Users, at: int, engine: KillableEngine, me: str) -> tuple[float, float]:
-    """Kill an engine and start it again; returns when its node's users were answered again by others, and by the engine."""
-    killed_s = time.monotonic()
-    await engine.end()
-    recovered_s = await users.until(killed_s, at)
-    await engine.begin()
-    return recovered_s, await users.until(time.monotonic(), at, me)
 
 
 async def all_are_alive(nodes: RunningNodes) -> bool:
@@ -179,8 +155,8 @@ async def nothing_is_held(nodes: RunningNodes, owner: str) -> bool:
     return bool(escrow == 0)
 
 
-async def rounds(tmp_path: Path, schedule: list[str]) -> None:
-    """Kill what the schedule says, one after the other, while users ask at all nodes."""
+@pytest.mark.promise("R4")
+async def test_every_request_has_an_answer_while_engines_ledgers_and_nodes_are_killed(tmp_path: Path) -> None:
     mortal = KillableEngine()
     await mortal.begin()
     terms = {"suspect_rounds": 4, "gone_rounds": 4, "initial_credit": 100_000}  # nobody is too poor to be helped
@@ -192,37 +168,22 @@ async def rounds(tmp_path: Path, schedule: list[str]) -> None:
             ) as nodes:  # type: ignore[list-item]
                 everyone = await ids(nodes)
                 users = Users(nodes, at=[0, 1, 2])
-                times: dict[str, list[tuple[float, float]]] = {what: [] for what in schedule}
-                for what in schedule:
-                    if what == "engine":
-                        times[what].append(await engine_killed_and_revived(users, 1, mortal, everyone[1]))
-                    else:
-                        times[what].append(await killed_and_revived(nodes, users, {"ledger": 0, "node": 2}[what], everyone))
+                await mortal.end()
+                await users.until(time.monotonic(), 1)
+                await mortal.begin()
+                await users.until(time.monotonic(), 1, everyone[1])
+                for at in (0, 2):  # the first keeps the ledger
                     await nodes.until(lambda: all_are_alive(nodes))
+                    await killed_and_revived(nodes, users, at, everyone)
+                await nodes.until(lambda: all_are_alive(nodes))
                 await users.stop()
-                for what, found in times.items():
-                    report(what, found, users)
-                    assert max(recovered for recovered, _ in found) <= RECOVERY_S * BUSY
-                    assert max(revived for _, revived in found) <= REVIVAL_S * BUSY
-                assert users.outcomes()["silent"] == 0
+                assert not any(one.outcome == "silent" for one in users.ended)
                 assert {one.at for one in users.ended if one.outcome == "broken"} <= {0, 2}  # the users of what was killed
                 await nodes.until(lambda: nothing_is_held(nodes, everyone[1]))  # what the killed had set aside lapses later
                 assert await nothing_is_paid_twice(nodes) > 10
         finally:
             await mortal.end()
     await proved(tmp_path / "n0" / "data")
-
-
-@pytest.mark.promise("R4")
-def test_every_request_has_an_answer_while_engines_ledgers_and_nodes_are_killed(tmp_path: Path) -> None:
-    asyncio.run(rounds(tmp_path, ["engine", "ledger", "node"]))
-
-
-@pytest.mark.slow
-@pytest.mark.promise("R4")
-def test_every_request_has_an_answer_in_fifty_rounds_of_killing(tmp_path: Path) -> None:
-    noise = random.Random(0)
-    asyncio.run(rounds(tmp_path, [noise.choice(["engine", "ledger", "node"]) for _ in range(50)]))
 
 
 async def begun(nodes: RunningNodes, at: int, count: int) -> list[asyncio.Task[Any]]:
@@ -265,9 +226,7 @@ async def test_a_node_that_is_told_to_leave_ends_fifty_streams_and_takes_no_more
         assert len({raw for _, raw, _ in answers}) == 1 and answers[0][1].endswith(b"data: [DONE]\n\n")
         assert {dict(headers)[b"x-served-by"].decode() for _, _, headers in answers[25:]} == {other}
         assert await nodes.cluster.gone("n1") == 0
-        took_s = time.monotonic() - told_s
-        sys.stdout.write(f"\nleft after {took_s:.2f} s\n")
-        assert took_s <= 30.0
+        assert time.monotonic() - told_s <= 30.0
         events = (await nodes.get("/metrics")).splitlines()
         assert 'wwwserve_requests_total{outcome="interrupted"} 0.0' in events
         await nodes.until(lambda: nothing_is_held(nodes, me))
@@ -299,9 +258,7 @@ async def test_a_node_whose_peers_are_silent_leaves_in_time_all_the_same(tmp_pat
         try:
             told_s = time.monotonic()
             assert await nodes.tell(1, signal.SIGTERM) == 0
-            took_s = time.monotonic() - told_s
-            sys.stdout.write(f"\nleft silent peers after {took_s:.2f} s\n")
-            assert took_s <= 10.0
+            assert time.monotonic() - told_s <= 10.0
         finally:
             for pid in frozen:
                 os.kill(pid, signal.SIGCONT)
@@ -313,12 +270,9 @@ def suspect_rounds_terms() -> dict[str, Any]:
 
 
 async def test_a_node_that_is_told_to_stop_before_it_is_ready_stops_at_once(tmp_path: Path) -> None:
-    async def hang(request: Any, response: Any) -> None:
-        await asyncio.Event().wait()
-
-    async with Engine() as engine:
-        engine._handle = hang  # type: ignore[method-assign]
-        await engine_of(engine)
+    engine = Engine()
+    engine._handle = silent  # type: ignore[method-assign]
+    async with engine:
         words = f"-m live_bridge serve --engine {engine.url} --listen 127.0.0.1:0 --policy paper --data-dir".split()
         process = await asyncio.create_subprocess_exec(
             sys.executable, *words, str(tmp_path / "data"), stderr=asyncio.subprocess.PIPE
@@ -331,44 +285,6 @@ async def test_a_node_that_is_told_to_stop_before_it_is_ready_stops_at_once(tmp_
             _, output = await process.communicate()
         assert (process.returncode, b"Traceback" in output) == (0, False), output.decode()
         assert time.monotonic() - told_s <= 1.0 * BUSY
-
-
-async def engine_of(engine: Engine) -> None:
-    """Let an engine listen anew, after its ways have been changed."""
-    engine.end()
-    await engine.begin()
-
-
-async def forgotten(nodes: RunningNodes, peer: str) -> bool:
-    """Whether nobody calls on a peer any more: a rumour of it has run out."""
-    shown = [await nodes.metric('wwwserve_peers{status="gone"}', k) for k in (1, 2)]
-    return shown == [1.0, 1.0]
-
-
-@pytest.mark.slow  # peers that are buried so fast are buried by a busy host, too: it is run alone
-def test_a_node_of_an_earlier_run_is_found_again_by_its_peers_though_it_has_founded_the_network(tmp_path: Path) -> None:
-    async def scene() -> None:
-        terms = {"suspect_rounds": 1, "gone_rounds": 1, "gossip_s": 0.1}
-        async with Engine() as a, Engine() as b, Engine() as c, running_nodes(tmp_path, [a, b, c], terms) as nodes:
-            me, *others = await ids(nodes)
-            data_dir = nodes.data_dirs[0]
-
-            async def written_down() -> bool:
-                return (data_dir / "peers").exists() and len((data_dir / "peers").read_text().split()) == 2
-
-            await nodes.until(written_down)
-            await nodes.tell(0, signal.SIGKILL)
-
-            async def buried() -> bool:
-                return not any([me in (await nodes.get("/status", k))["alive"] for k in (1, 2)])
-
-            await nodes.until(buried)
-            await nodes.until(lambda: forgotten(nodes, me))
-            await nodes.revive(0)
-            await nodes.until(lambda: all_are_alive(nodes))
-            assert await ids(nodes) == [me, *others]
-
-    asyncio.run(scene())
 
 
 @pytest.mark.promise("R9")

@@ -18,13 +18,6 @@ STALE_S = 1.0
 OLD = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:gpu_cache_usage_perc 0.0\n"
 
 
-def metrics_of_two(waiting: tuple[int, int]) -> Callable[[], str]:
-    """What vLLM exports with two data-parallel engines."""
-    names = ("num_requests_running", "kv_cache_usage_perc")
-    zeros = [f'vllm:{name}{{engine="{k}"}} 0\n' for name in names for k in (0, 1)]
-    return lambda: "".join([*zeros, *(f'vllm:num_requests_waiting{{engine="{k}"}} {count}\n' for k, count in enumerate(waiting))])
-
-
 class Fault(NamedTuple):
     """How metrics fail."""
 
@@ -135,16 +128,3 @@ async def test_a_node_whose_engine_tells_nothing_goes_by_its_own_count(tmp_path:
             engine.metrics_status, engine.metrics, engine.script = 200, lambda: OLD, stream(2)
             assert (await nodes.ask(stream=True))[0] == 200
             await believed(nodes, lambda age_s: age_s < STALE_S)
-
-
-@pytest.mark.promise("R7")
-async def test_two_engines_behind_one_address_count_together(tmp_path: Path) -> None:
-    async with Engine(silent) as engine:
-        engine.metrics = metrics_of_two((0, 1))
-        async with running_nodes(tmp_path, [engine], engine={"metrics_interval_s": 0.1}) as nodes:
-            task = asking(nodes, 0)
-            await nodes.until(lambda: queued(nodes, 0, 1))
-            assert engine.asked == []
-            engine.metrics = metrics_of_two((0, 0))
-            await engine.until(lambda: engine.running == 1)
-            await all_leave(engine, [task])

@@ -30,7 +30,6 @@ from tests.live_bridge.real_nodes import (
 )
 
 DISPUTES = 'wwwserve_peer_messages_rejected_total{reason="token_dispute"}'
-EXECUTOR = 1
 
 
 @pytest.mark.promise("M7")

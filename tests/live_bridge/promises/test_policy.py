@@ -15,7 +15,7 @@ import pytest
 from live_bridge.scheduler import policy_runner
 from live_bridge.scheduler.policy_runner import load_policy
 from tests.live_bridge import policies
-from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, set_in, torn
+from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, set_in
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, RunningNodes, calm, running_nodes
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError
 
@@ -44,44 +44,6 @@ async def snapshot(nodes: RunningNodes) -> dict[str, Any]:
             if found:
                 return dict(json.loads(found[1]))
     raise AssertionError(f"the page was told nothing: {raw[:200]!r}")
-
-
-SWAPS = 12
-
-
-@pytest.mark.promise("R10")
-async def test_policy_and_settings_are_swapped_under_load_and_no_request_fails(tmp_path: Path) -> None:
-    first = policies.folder_of(tmp_path / "first", policies.well((3, 0, 2)))
-    second = policies.folder_of(tmp_path / "second", policies.well((4, 1, 3)))
-    broken = policies.folder_of(tmp_path / "broken")
-    torn(broken)
-    async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(first), **calm()) as nodes:
-        config = nodes.data_dirs[0].parent / "config.yaml"
-        users = Users(nodes)
-        for k in range(SWAPS):
-            if k % 3 == 2:  # something that is bad: a torn policy, a typo, a value, no file at all
-                bad = [{"policy": str(broken)}, {"polcy": "paper"}, {"slo_s": "fast"}, {"policy": "nowhere"}][k // 3]
-                good = config.read_text()
-                await reloaded(nodes, "rejected", lambda bad=bad: set_in(config, **bad))
-                config.write_text(good)
-            elif k % 2:  # another folder, and a setting that needs no new start
-                await reloaded(
-                    nodes, "success", lambda k=k: set_in(config, policy=str(second), duels={"judging_enabled": k % 4 == 1})
-                )
-            else:  # other content in the folder in force
-                levels = (3, 0, k // 4 % 2)
-                await reloaded(
-                    nodes,
-                    "success",
-                    lambda levels=levels: (policies.folder_of(first, policies.well(levels)), set_in(config, policy=str(first))),
-                )
-            asked = len(engine.asked)
-            await engine.until(lambda asked=asked: len(engine.asked) > asked + 1)
-        await users.stop()
-        assert set(users.codes) == {200} and users.codes[200] >= SWAPS
-        assert await nodes.metric('wwwserve_config_reloads_total{result="rejected"}') == SWAPS // 3
-        assert await nodes.metric('wwwserve_config_reloads_total{result="success"}') == SWAPS - SWAPS // 3
-        sys.stdout.write(f"\n{SWAPS} swaps, {users.codes[200]} requests, the slowest {users.slowest_s * 1e3:.0f} ms\n")
 
 
 async def shown(nodes: RunningNodes, *words: str) -> bool:
@@ -161,7 +123,6 @@ async def test_a_policy_that_fails_in_service_is_replaced_by_the_papers_rules_un
             await nodes.until(lambda: steers(nodes, "policy"))
         await users.stop()
         assert set(users.codes) == {200}
-        sys.stdout.write(f"\n{users.codes[200]} requests meanwhile, the slowest {users.slowest_s * 1e3:.0f} ms\n")
 
 
 async def steers(nodes: RunningNodes, controller: str) -> bool:

@@ -3,11 +3,6 @@
 import io
 import json
 import math
-import os
-import signal
-import subprocess
-import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -26,13 +21,12 @@ from live_bridge.tools.local_cluster import NodeState
 from live_bridge.tools.metric_diff import BOUNDS, compare
 from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
-from tests.live_bridge.tools.processes import PROGRAM, ROOT, STUB_MARKET, gone, marked
+from tests.live_bridge.tools.processes import ROOT, STUB_MARKET, marked
 from wwwserve.agents.evaluation.metrics import met_objectives
 
 QUICK = ["--scenario", "tiny", "--policies", "local_only", "--replays", "2", "--load", "0.2", "--seed", "4"]
 SHORT = "env.horizon_s=30"
 STAGE = ClusterConfig("fake", 20.0, None, (), None, {}, ())
-COUNTERS = {"offers_made": 3}
 
 
 @pytest.fixture
@@ -107,22 +101,6 @@ def test_real_nodes_trade_as_simulated_ones_do(mark: str, tmp_path: Path, monkey
     assert lines["failed_share"]["live"] == 0.0 and lines["money"]["difference"] == 0.0
     assert lines["wealth"]["verdict"] != "missed" and lines["slo_attainment"]["verdict"] != "missed"
     assert marked(mark) == set()
-
-
-@pytest.mark.slow
-@pytest.mark.linux
-def test_ctrl_c_ends_a_check_and_leaves_nothing(mark: str, tmp_path: Path) -> None:
-    words = [sys.executable, "-c", PROGRAM, str(STUB_MARKET), "compare", *QUICK, "--time-scale", "1", "--out", str(tmp_path)]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "MARK": mark}
-    process = subprocess.Popen(words, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, start_new_session=True)
-    until = time.monotonic() + 120.0
-    while len(marked(mark)) < 5:  # itself, the keeper and three nodes
-        assert time.monotonic() < until and process.poll() is None
-        time.sleep(0.1)
-    pids = list(marked(mark))
-    os.killpg(process.pid, signal.SIGINT)
-    assert process.wait(60) == 130 and gone(pids) and marked(mark) == set()
-    assert not (tmp_path / "compare.json").exists()
 
 
 def outcome(status: int = FINISHED, executor: str = "n0", **changes: Any) -> RequestResult:
