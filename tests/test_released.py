@@ -20,6 +20,7 @@ from contextlib import AbstractContextManager, ExitStack, redirect_stdout, suppr
 from itertools import permutations
 from operator import attrgetter
 from pathlib import Path
+from unittest.mock import Mock
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -168,7 +169,9 @@ def test_a_policy_has_the_same_quote_weights(release: Path, case: str, expected:
 
 
 @each_of("runs")
-def test_a_stored_run_continues(release: Path, case: str, expected: dict) -> None:
+def test_a_stored_run_continues(release: Path, case: str, expected: dict, monkeypatch: pytest.MonkeyPatch) -> None:
+    for plot in "evaluation.report.figure.draw_report", "training.learning.draw_curves":  # they take a quarter of the time
+        monkeypatch.setattr(f"wwwserve.agents.{plot}", Mock())
     run = configure(RunConfig, resumed([f"resume={case}", f"agents.steps={expected['steps']}"]))
     assert run.env.name == read_yaml(Path(case.partition("/")[0], "config.yaml"))["env"]["name"]
     for key, value in expected.get("settings", {}).items():
@@ -438,6 +441,7 @@ def test_a_run_continues_without_its_scenario_file_log_and_warm_start(release, s
 
 
 @data_of("0.10.0")
+@pytest.mark.slow
 def test_resume_auto_finds_a_killed_run_and_logs_each_update_once(release):
     folder = Path("runs/auto/460cf9768c0d")
     before = list(csv.DictReader((folder / "metrics.csv").read_text().splitlines()))
@@ -513,6 +517,7 @@ def test_an_amendment_keeps_every_balance_and_members_then_trade_without_the_kee
 
 @data_of("0.10.0")
 @uses_signed_ports
+@pytest.mark.slow
 def test_the_successor_takes_over_with_the_same_debts(release):
     with node("--config=heir.yaml") as heir:
         live_bridge("members", "takeover", "--data-dir=heir")

@@ -28,6 +28,8 @@ RUNS = {
     "finetune": f"preset=finetune env=tiny finetune.validation_episodes=2 {SMALL}",
     "reserve": "preset=reserve agents=ppo_reserve agents.demand=counts.csv agents.markets=1",
 }
+REPEATS = {"maskable_ppo", "independent", "provider_v3"}
+"""Runs that `finetune`, test_independent.py and `provider_v4` cover."""
 CHANGES = [
     "seed=1",
     "agents.learning_rate=0.01",
@@ -39,7 +41,7 @@ CHANGES = [
 ]
 
 
-@pytest.fixture(params=RUNS)
+@pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.slow] if name in REPEATS else []) for name in RUNS])
 def settings(request, tmp_path, monkeypatch):
     """The overrides of a tiny run, without the plots and most baselines, which take longer than it does."""
     monkeypatch.chdir(tmp_path)

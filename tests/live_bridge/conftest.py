@@ -35,7 +35,8 @@ def pytest_collection_modifyitems(config, items):
 
 
 @pytest.fixture(
-    scope="module", params=["2a9b608", "6e62315", pytest.param("067561d", marks=pytest.mark.slow), "8ddb45e", LAST_RELEASE]
+    scope="module",
+    params=["0.1.0", *(pytest.param(version, marks=pytest.mark.slow) for version in ("0.3.0", "0.4.0", "0.5.0")), LAST_RELEASE],
 )
 def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
     """Start a node of the released version."""

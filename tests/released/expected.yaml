@@ -44,7 +44,7 @@
   served:
     --engine=fake --policy=run/kept:
     --engine=fake --policy=./remembers:
-  slow: [--engine=fake --policy=run/kept]
+  slow: [run, --engine=fake --policy=run/kept]
 0.4.0:
   commands:
     ledger audit node/ledger.sqlite: ["17 entries, 1 accounts, 1020.000000 credits", 0 open holds, 06d71a83]
@@ -131,6 +131,7 @@
     csv_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
     heads_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
     provider_run: {steps: 8064, first: [4032, .inf], last: [8064, .inf]}
+  slow: [heads_run]
 0.9.0:
   commands:
     ledger audit keeper/ledger.sqlite: &audit_9 ["237 entries, 3 accounts, 150060.0", "settlements: 3, 420.5", dae4ad5a]

@@ -135,7 +135,7 @@ async def assert_sale(nodes, engine, buyer, seller, price):
 @pytest.mark.parametrize("keeper", ["today", "released"])
 @pytest.mark.parametrize(
     "command",
-    [*(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0")), "0.10.0", LAST_RELEASE],
+    [*(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0")), LAST_RELEASE],
     indirect=True,
 )
 async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_open_market(tmp_path, command, keeper):

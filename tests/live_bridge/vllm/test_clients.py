@@ -26,7 +26,7 @@ COMMANDS = {
 }
 
 
-@pytest.fixture(scope="module", params=["fake", pytest.param("vllm", marks=pytest.mark.live)])
+@pytest.fixture(scope="module", params=["fake", pytest.param("vllm", marks=[pytest.mark.live, pytest.mark.slow])])
 def market(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, RunningNodes]]:
     """A model, and two nodes that serve it, of which the first sends all its work to the second."""
     url, model = "http://127.0.0.1:1", "cpu_tiny"

@@ -65,7 +65,7 @@ def test_an_error_in_the_markup_of_nodes_is_found(monkeypatch):
         compare("admission", 1, 1)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [one.name for one in DIFFERENCES if one.remove])
 def test_a_listed_difference_exists(name):
     game, seed = {"aborted starts": ("no target", 3), "pacing": ("long answers", 4)}.get(name, ("admission", 1))
