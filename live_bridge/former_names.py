@@ -146,6 +146,7 @@ def _membership(
 def _models(_new: Any, self: Any, engine: Any, directory: Any, me: str, prices: dict[str, float]) -> None:
     self._engine, self._directory, self._me, self._prices, self.own = engine, directory, me, prices, {}
     self._announced, self._saved = {}, {}
+    self._saved_h = 0
     self._announcers = {}
     self._known_sellers = {}
     self._status = _status(lambda _: None)
@@ -173,6 +174,7 @@ def _judge(new: Any, self: Any, core: Any, host: Any, relay: Any, identity: Any,
 def _periodic(new: Any, self: Any, core: Any, policy_runner: Any, engines: Any, metrics: Any, decided: Any) -> None:
     status = SimpleNamespace(decided=decided, policy_watch=SimpleNamespace(record=lambda *_: None))
     node = _context({"engine.learn_profile": False}, runner=core, policy_runner=policy_runner, metrics=metrics, status=status)
+    node.directory = SimpleNamespace(models_of=lambda _: {})  # any peer may serve any model
     new(self, node, engines)
 
 
