@@ -69,7 +69,7 @@ def test_a_planted_bug_in_payments_is_found(bug, options, invariant):
 
 @pytest.mark.long
 def test_a_planted_bug_in_retries_is_found_and_the_printed_command_repeats_it_with_identical_event_logs():
-    first = run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --faults refuse crash_engine --plant never_replace_sellers", status=1)
+    first = run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --faults refuse --policy constant --plant never_replace_sellers", status=1)
     assert "requests_succeed_if_an_engine_is_able" in first
     second = run(re.search(r"repeat with: (.*)", first)[1], status=1)
     assert len(event_logs(first)) >= 4
