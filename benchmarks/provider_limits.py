@@ -78,6 +78,7 @@ class VirtualNode:
         )
         rent = cost_per_s, spec.releasable, self.profile.start_s
         self.tell(on.EngineConfigured(0, *rent, ["m"], lot=1.0 + (spec.markup or 0.0), market_cost_per_s=cost_per_s))
+        self.tell(on.QuoteFunctionLoaded(list(self.policy.quote.weights), ""))
 
     def tell(self, event: on.Event) -> list[Any]:
         commands = self.scheduler.handle(event, self.market.now)
@@ -96,7 +97,8 @@ class VirtualNode:
                 costs, asks = zip(*(market.nodes[peer].quote(request) for peer in peers), strict=True)
                 self.tell(on.QuotesReceived(request, [*costs], asks))
             case on.SendOffer(request, peer):
-                answer = market.nodes[peer].tell(on.OfferReceived(request, self.name, *market.describe(request), is_vote=False))
+                offer = on.OfferReceived(request, self.name, *market.describe(request), False, details=self.details(request))
+                answer = market.nodes[peer].tell(offer)
                 self.tell(on.OfferAnswered(request, peer, "accepted" if on.Accept(request) in answer else "declined"))
             case on.SendWork(request, peer):
                 market.nodes[peer].tell(on.WorkReceived(request))
@@ -113,11 +115,14 @@ class VirtualNode:
         if self.scheduler.node.starts == starts and self.scheduler.node.power != RELEASED:
             self.tell(on.EngineStarted(0))
 
+    def details(self, request: str) -> list[Any]:
+        """All nodes have the same policy, and so want its quote."""
+        return [*on.Details(self.market.now - self.market.episode.demand[int(request)].arrival_s), on.WANTS_LEARNED_QUOTE]
+
     def quote(self, request: str) -> tuple[float | None, float]:
         """Return the cost of a peer's request without its price, and the price in credits."""
         tier, prompt, forecast, remaining_s = self.market.describe(request)
-        age_s = self.market.now - self.market.episode.demand[int(request)].arrival_s
-        *prices, quote = self.tell(on.QuoteRequested(request, tier, prompt, forecast, remaining_s, [age_s]))
+        *prices, quote = self.tell(on.QuoteRequested(request, tier, prompt, forecast, remaining_s, self.details(request)))
         if not prices:
             return quote.cost, 0.0
         price_micro = payment.bill_micro(self.scheduler.world.terms[0], payment.Rates(*prices[0].rates), prompt, 0, forecast)
@@ -163,7 +168,7 @@ class VirtualMarket:
     def __init__(self, episode: Episode, policy: str) -> None:
         self.episode = episode
         self.terms = validate(MarketConfig, episode.terms, "the episode")
-        self.now = self.dollars = 0.0
+        self.now = self.dollars = self.welfare = 0.0
         self.attained: set[int] = set()
         self.prices_micro: dict[tuple[str, str], int] = {}  # by request and seller
         self.requests = allocate_records(engine_model.REQUEST, len(episode.demand))
@@ -216,7 +221,9 @@ class VirtualMarket:
             work()
         due = {index for index, spec in enumerate(self.episode.demand) if spec.arrival_s + spec.slo_s <= horizon_s}
         always_on = sum(node.profile.cost_per_hour for node in self.nodes.values()) * horizon_s / HOUR_S
-        return len(due & self.attained) / len(due), self.dollars / always_on
+        attained = len(due & self.attained)
+        self.welfare = self.episode.reward.reward(attained=attained, missed=len(due) - attained, earned=0, dollars=self.dollars)
+        return attained / len(due), self.dollars / always_on
 
 
 def simulate(policy: str, *options: str) -> Episode:

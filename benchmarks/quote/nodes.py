@@ -4,6 +4,7 @@ import argparse
 import json
 import shutil
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -14,6 +15,7 @@ import yaml
 
 from benchmarks import virtual_nodes
 from benchmarks.measure import ROOT, command_line
+from benchmarks.provider_limits import VirtualMarket
 from benchmarks.published import Found
 from benchmarks.quote.report import ROUTER
 from live_bridge.tools import cluster_config
@@ -61,8 +63,21 @@ def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:
     return {key: round(float(np.mean([one[key] for one in scores])), 4) for key in METRICS}
 
 
-def play(nodes: int, horizon_s: int, seed: int, policies: list[str]) -> dict[str, Any]:
-    """Take the market and the limits of `live_bridge compare`. Both quotes run at once, so the host's load affects them alike."""
+def on_schedulers(episode: Episode, policy: str) -> dict[str, Any]:
+    began_s = time.process_time()
+    market = VirtualMarket(episode, policy)
+    attainment, gpu_cost = market.play()
+    scores = {"welfare": market.welfare, "slo_attainment": attainment, "gpu_cost": gpu_cost}
+    return {"nodes": {key: round(value, 4) for key, value in scores.items()}, "cpu_s": round(time.process_time() - began_s, 2)}
+
+
+def on_nodes(config: cluster_config.ClusterConfig, episode: Episode, policy: str) -> dict[str, Any]:
+    run = virtual_nodes.play(config, episode, policy)
+    return {"nodes": score(episode, [run.result]), "cpu_s": round(run.cpu_s, 2)}
+
+
+def play(nodes: int, horizon_s: int, seed: int, policies: list[str], *, schedulers: bool) -> dict[str, Any]:
+    """Take the market and the limits of `live_bridge compare`."""
     parser = argparse.ArgumentParser()
     cluster_config.add_arguments(parser)
     args = parser.parse_args(
@@ -70,11 +85,11 @@ def play(nodes: int, horizon_s: int, seed: int, policies: list[str]) -> dict[str
     )
     config = cluster_config.read(args, policies)
     episode = config.simulate(policies, REPLAYS)
-    with ThreadPoolExecutor() as pool:
-        runs = list(pool.map(partial(virtual_nodes.play, config, episode), policies))
+    with ThreadPoolExecutor(1 if schedulers else len(policies)) as pool:
+        runs = list(pool.map(partial(on_schedulers, episode) if schedulers else partial(on_nodes, config, episode), policies))
     row: dict[str, Any] = {"seed": seed, "nodes": nodes, "horizon_s": horizon_s, "requests": len(episode.demand)}
     for quote, run, replays in zip(QUOTES, runs, episode.played.values(), strict=True):
-        row[quote] = {"nodes": score(episode, [run.result]), "simulator": score(episode, replays), "cpu_s": round(run.cpu_s, 2)}
+        row[quote] = run | {"simulator": score(episode, replays)}
     return row
 
 
@@ -86,7 +101,8 @@ def _interval(values: Array, form: str) -> str:
 
 def table(results: Found) -> str:
     episodes, rows = results["episodes"], []
-    for key, (label, scale, form) in METRICS.items():
+    for key in episodes[0]["formula"]["nodes"]:
+        label, scale, form = METRICS[key]
         cells = [label]
         for world in "nodes", "simulator":
             learned, formula = (scale * np.array([row[quote][world][key] for row in episodes]) for quote in QUOTES)
@@ -104,6 +120,7 @@ def main() -> None:
     parser.add_argument("--episodes", type=int, default=4, metavar="N", help="default: %(default)s")
     parser.add_argument("--nodes", type=int, default=4, choices=range(4, 13), metavar="N", help="4 to 12 (default: %(default)s)")
     parser.add_argument("--horizon-s", type=int, default=2400, metavar="S", help="of an episode (default: %(default)s)")
+    parser.add_argument("--schedulers", action="store_true", help="run only the nodes' schedulers, which is much faster")
     args = parser.parse_args()
     if args.episodes < 1:
         parser.error(f"--episodes must be >= 1, got {args.episodes}")
@@ -112,9 +129,9 @@ def main() -> None:
     origin = source()._asdict()
     episodes = []
     for seed in range(FIRST_SEED, FIRST_SEED + count):
-        file = FOLDER / f"{args.nodes}-{horizon_s}-{seed}.json"
+        file = FOLDER / f"{'schedulers-' if args.schedulers else ''}{args.nodes}-{horizon_s}-{seed}.json"
         if not file.exists():
-            write_results(file, origin | play(args.nodes, horizon_s, seed, policies))
+            write_results(file, origin | play(args.nodes, horizon_s, seed, policies, schedulers=args.schedulers))
             print(f"done: {file}", file=sys.stderr)
         episodes.append(json.loads(file.read_bytes()))
     if args.json:
