@@ -141,13 +141,14 @@ class MarketLoop(ScheduledLoop):
     async def next_assignment(self) -> Assignment:
         """Wait for an executor, and do what `after_no_executor` decides while there is none."""
         job = self.job
-        assignment, may_wait = await self._wait_for_executor(), True
+        assignment, may_wait = await self._first_assignment(), True
         while isinstance(assignment, Failed | Rejected):
             match after_no_executor(assignment, self._untried(may_wait=may_wait)):
                 case Recourse.NONE:
                     break
                 case Recourse.ASK_IDLE_SELLERS:
-                    assignment = await self._ask_idle_sellers(assignment)
+                    if sellers := self._idle_sellers():
+                        assignment = await self._ask_idle_sellers(sellers) or assignment
                     break
                 case Recourse.ASK_ALL_SELLERS:
                     job.send_to(self._sellers(), is_stranded=True)
@@ -182,20 +183,31 @@ class MarketLoop(ScheduledLoop):
         contexts = self._market.models.sellers(job.facts.model)
         return [peer for peer in self._alive() if (peer in contexts or not job.facts.model) and self._search.allows(peer)]
 
-    async def _ask_idle_sellers(self, rejection: Assignment) -> Assignment:
-        job = self.job
+    def _idle_sellers(self) -> list[str]:
+        facts = self.job.facts
+        if self.runner.view.balance().free_micro < payment.reserve_micro(self.runner.terms, facts.prompt, facts.most, facts.tier):
+            return []
         records = [record for peer in self._sellers() if (record := self._market.node.directory.get(peer))]
         idle = [one for one in records if one.wait_s < IDLE_WAIT_S and not (one.capacity and one.capacity.withdrawn)]
-        price_micro = payment.reserve_micro(self.runner.terms, job.facts.prompt, job.facts.most, job.facts.tier)
-        if not idle or self.runner.view.balance().free_micro < price_micro:
-            return rejection
-        job.send_to([record.id for record in sorted(idle, key=attrgetter("usage"))[:MAX_IDLE_SELLERS]], is_overflow=True)
-        self._resubmit(job)
+        return [record.id for record in sorted(idle, key=attrgetter("usage"))[:MAX_IDLE_SELLERS]]
+
+    async def _ask_idle_sellers(self, sellers: list[str]) -> Peer | None:
+        self.job.send_to(sellers, is_overflow=True)
+        self._resubmit(self.job)
         assignment = await self._wait_for_executor()
         if isinstance(assignment, Peer):
             return assignment
-        job.send_to(())
-        return rejection
+        self.job.send_to(())
+        return None
+
+    async def _first_assignment(self) -> Assignment:
+        """A request that has queued close to its deadline asks idle sellers at once, since its forecast may be too low."""
+        job = self.job
+        if not job.attempts and self.runner.view.is_at_risk(job.id) and (sellers := self._idle_sellers()):
+            if peer := await self._ask_idle_sellers(sellers):
+                return peer
+            self._resubmit(job)
+        return await self._wait_for_executor()
 
     async def _wait_for_executor(self) -> Assignment:
         """A request that seems invalid waits only briefly for a second opinion."""

@@ -21,6 +21,7 @@ QUEUE_FULL = "too many requests are waiting"
 QUEUE_FULL_RETRY_S = 1.0
 DOWN_PATIENCE_S = 5.0
 """Market seconds that requests wait for an engine that does not answer, or for a peer that can be asked."""
+_AT_RISK = 0.8
 _MAX_OFFERED = 1000
 """Requests for models of peers that a tick offers again, if there are patient ones."""
 
@@ -138,6 +139,17 @@ class MarketRouter:
                 self.requests.remove(r)
             for r in moved:
                 push_fairly(self.placement.engine_of(r).world, r, share.tags)
+
+    def is_at_risk(self, r: int) -> bool:
+        """Whether a request that has just queued at a serving engine would need most of its time, and be rejected if it is late."""
+        record = self.world.request[r]
+        if record.state != QUEUED or r in self.requests.patient or self.config.max_waiting is None or not self.config.terms.give_up:
+            return False
+        engine, size = self.placement.engine_of(r), (record.prompt_tokens, record.forecast_tokens)
+        if engine.load.is_down or engine.node.power != provider.SERVING:
+            return False
+        done_s: float = provider.local_completion(engine.node, engine.load.record, engine.load.profile, *size, record.tier)
+        return done_s > _AT_RISK * self.config.slo_s[record.tier]
 
     def reject_late(self, engine: OwnEngine, now: float, only: int = NONE) -> list[on.Command]:
         """Reject own waiting requests, or one of them, that would miss their deadline."""

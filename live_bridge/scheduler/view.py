@@ -101,6 +101,9 @@ class SchedulerView:
     def forecast_tokens(self, tier: int, max_tokens: int) -> int:
         return int(forecast_output(self._scheduler.node, tier, max_tokens))
 
+    def is_at_risk(self, request: str) -> bool:
+        return self._scheduler.market_router.is_at_risk(self._scheduler.slots[request])
+
     def is_too_slow(self, tier: int, prompt_tokens: int, forecast_tokens: int, remaining_s: float) -> bool:
         return self._scheduler.is_too_slow(tier, prompt_tokens, forecast_tokens, remaining_s)
 
