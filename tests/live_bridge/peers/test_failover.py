@@ -5,9 +5,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from live_bridge.config import load_terms
 from live_bridge.engine.speed import Served
 from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS, MAX_BY_MEMBER, AbandonedStarts
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.view import SchedulerView
 from tests.live_bridge.real_nodes import Engine, running_nodes, status, steady
+from tests.live_bridge.schedulers import PATIENT, scheduler
 
 DECLINES_ALL = "constant:0-0-4"
 
@@ -24,6 +28,15 @@ async def test_an_idle_seller_serves_what_the_buyers_engine_cannot_whatever_the_
         own.end()
         answers = await asyncio.gather(nodes.ask(model="stub", service_tier="priority"), nodes.ask())
         assert [answer[0] for answer in answers] == [200, 200] and len(idle.asked) == 3
+
+
+def test_a_request_is_at_risk_before_it_would_be_rejected():
+    node, outcomes = scheduler(peers=(), max_waiting=10_000, terms=load_terms("wwwserve")), []
+    for name in map(str, range(2000)):
+        if any(isinstance(command, on.Reject) for command in node.handle(on.RequestArrived(name, PATIENT, 100, 500), 0.0)):
+            break
+        outcomes.append(SchedulerView(node).is_at_risk(name))
+    assert outcomes == sorted(outcomes) and 0 < sum(outcomes) < len(outcomes) / 2
 
 
 @pytest.mark.parametrize(("is_invited", "limit"), [(False, MAX_ABANDONED_STARTS), (True, MAX_BY_MEMBER)])
