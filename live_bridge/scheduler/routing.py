@@ -149,7 +149,7 @@ class MarketRouter:
         if engine.load.is_down or engine.node.power != provider.SERVING:
             return False
         done_s: float = provider.local_completion(engine.node, engine.load.record, engine.load.profile, *size, record.tier)
-        return done_s > _AT_RISK * self.config.slo_s[record.tier]
+        return bool(done_s > _AT_RISK * self.config.slo_s[record.tier])
 
     def reject_late(self, engine: OwnEngine, now: float, only: int = NONE) -> list[on.Command]:
         """Reject own waiting requests, or one of them, that would miss their deadline."""

@@ -30,13 +30,12 @@ async def test_an_idle_seller_serves_what_the_buyers_engine_cannot_whatever_the_
         assert [answer[0] for answer in answers] == [200, 200] and len(idle.asked) == 3
 
 
-def test_a_request_is_at_risk_before_it_would_be_rejected():
-    node, outcomes = scheduler(peers=(), max_waiting=10_000, terms=load_terms("wwwserve")), []
-    for name in map(str, range(2000)):
-        if any(isinstance(command, on.Reject) for command in node.handle(on.RequestArrived(name, PATIENT, 100, 500), 0.0)):
-            break
-        outcomes.append(SchedulerView(node).is_at_risk(name))
-    assert outcomes == sorted(outcomes) and 0 < sum(outcomes) < len(outcomes) / 2
+def test_only_a_request_with_a_deadline_is_at_risk_behind_a_long_queue():
+    node = scheduler(peers=(), max_waiting=1000, terms=load_terms("wwwserve"))
+    for number in range(500):
+        node.handle(on.RequestArrived(str(number), PATIENT, 100, 500, is_patient=number == 498), 0.0)
+        if number in (200, 498, 499):
+            assert SchedulerView(node).is_at_risk(str(number)) == (number == 499)
 
 
 @pytest.mark.parametrize(("is_invited", "limit"), [(False, MAX_ABANDONED_STARTS), (True, MAX_BY_MEMBER)])
