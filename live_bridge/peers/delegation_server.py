@@ -96,7 +96,7 @@ _FLAGS = "needs_peer", "is_overflow", "wants_learned_quote"
 class _FlaggedOffer(Offer):
     """`Offer` is a released tuple, and gains no fields."""
 
-    flags: set[str]
+    flags: frozenset[str] = frozenset()  # also after `_replace`
 
 
 def _has_flag(offer: Offer, flag: str) -> bool:
@@ -569,7 +569,7 @@ def offer_of(message: SignedRequest) -> Offer | None:
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
                 rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
                 offer = _FlaggedOffer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
-                offer.flags = {flag for flag in _FLAGS if more.get(flag) is True}
+                offer.flags = frozenset(flag for flag in _FLAGS if more.get(flag) is True)
                 return offer
     return None
 

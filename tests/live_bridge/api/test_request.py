@@ -55,7 +55,7 @@ def facts(body: Any, headers: Headers | None = None, path: str = "/v1/completion
 def refusal(provider: Scheduler, body: Any, user: ApiKey | None = None) -> tuple[int, Headers, dict[str, Any]]:
     """Send a request to a node that refuses it; returns status, headers and error, and nothing is left of the request."""
     runner, sent, nobody, before = runner_of(provider), Mock(started=False, _path=""), Mock(), dict(provider.slots)
-    gateway = CompletionsHandler(context(SETTINGS, runner=runner), nobody, nobody, Mock(own={}))
+    gateway = CompletionsHandler(context(SETTINGS, runner=runner), nobody, nobody, Mock(own={}, sellers=lambda _: {}))
     asyncio.run(gateway.answer(request(body), sent, user))
     [(status, headers, answer)] = [call.args for call in sent.send.call_args_list]
     assert (runner.jobs, provider.slots) == ({}, before)
