@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 
 from live_bridge.trade.accountant import SAVE_S
 
-from .faults import choose_member, fault, killed, some_time
+from .faults import choose_member, fault, killed, restart_now, some_time
 
 LOG = logging.getLogger(__name__)
 DAY_S = 86_400
@@ -25,12 +25,6 @@ def without_trade(cluster, kind, member, *, is_cut_off):
                 for parts in [(member, other)] if is_cut_off else [(member, other.engine), (member.engine, other)]:
                     outages.enter_context(cluster.outage(kind, *parts))
         yield
-
-
-async def restart_now(cluster, member):
-    with cluster.outage("restart", member):
-        await member.stop()
-        await member.start()
 
 
 @fault

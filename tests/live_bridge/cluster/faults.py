@@ -75,13 +75,17 @@ async def freeze(cluster, rng):
         await some_time(rng)
 
 
+async def restart_now(cluster, member):
+    with cluster.outage("restart", member):
+        await member.stop()
+        await member.start()
+
+
 @fault
 async def restart(cluster, rng):
     member = choose_member(cluster, rng)
     async with member.lock:
-        with cluster.outage("restart", member):
-            await member.stop()
-            await member.start()
+        await restart_now(cluster, member)
 
 
 @fault
