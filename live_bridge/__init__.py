@@ -2,3 +2,9 @@
 
 A node runs the rules as plain Python, in microseconds; it needs neither numba nor torch.
 """
+
+import sys
+
+from live_bridge import compat
+
+sys.meta_path.append(compat.Finder())

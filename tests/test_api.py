@@ -15,6 +15,7 @@ from pathlib import Path
 import griffe
 import pytest
 
+from live_bridge import compat
 from live_bridge.former_names import FORMER as FORMER_OF_NODES
 from wwwserve.former_names import FORMER, MOVED
 
@@ -78,7 +79,9 @@ class Outline(ast.NodeTransformer):
 def sources(root: Path) -> Sources:
     folders = [*(root / name for name in PACKAGES), *(root / "wwwserve").glob("*/")]  # rglob does not follow links
     files = sorted({file for folder in folders for file in folder.rglob("*.py")})
-    return {file.relative_to(root).as_posix(): file.read_text("utf-8") for file in files}
+    imported_as = {f"live_bridge/compat/{file.name}": f"{name.replace('.', '/')}.py" for name, file in compat.FILES.items()}
+    texts = {file.relative_to(root).as_posix(): file.read_text("utf-8") for file in files}
+    return {imported_as.get(name, name): text for name, text in texts.items()}
 
 
 def snapshot(commit: str) -> Sources:

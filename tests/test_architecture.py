@@ -119,8 +119,7 @@ def test_a_package_of_the_node_imports_only_those_below_it() -> None:
     for index, package in enumerate(order):
         above = tuple(f"live_bridge.{name}." for name in order[:index])
         for path in (ROOT / "live_bridge" / package).rglob("*.py"):
-            is_former_path = any(name.endswith("*") for name in imports(path))
-            if path.name != "cli.py" and not is_former_path:
+            if path.name != "cli.py":
                 assert [name for name in imports(path) if name.startswith(above)] == [], path
 
 

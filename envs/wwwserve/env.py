@@ -18,7 +18,7 @@ falls for all providers together. Every 20 simulated seconds, each agent:
 
 The game has mixed motives: providers compete for sales, but all gain when idle GPUs take work from busy ones.
 This page describes the *open market*, `market-v4`. In the *dispatch game*, `market-v0`, engines always run, the price is fixed, and
-the agents' actions directly decide who serves a request. docs/games.md compares the two games.
+the agents' actions directly decide who serves a request. docs/games.md compares all games.
 
 | Import             | `from wwwserve import market_v4`                 |
 |--------------------|--------------------------------------------------|
