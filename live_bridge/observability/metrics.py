@@ -177,7 +177,6 @@ class NodeMetrics:
         self._declare_market()
         self._declare_guards()
         self._declare_levels()
-        self._declare_outlook()
 
     def _counter(self, name: str, meaning: str, labels: Mapping[str, Iterable[str]]) -> dict[tuple[str, ...], int]:
         """Create a counter that starts at 0 for all known label values; return its counts."""
@@ -282,8 +281,8 @@ class NodeMetrics:
         self._readings = self._counter("wwwserve_engine_scrapes", "Scrapes of the engine's metrics by result.", {"result": ()})
 
     def _declare_levels(self) -> None:
-        def gauge(name: str, meaning: str) -> Gauge:
-            return Gauge(name, meaning, registry=self.registry)
+        def gauge(name: str, meaning: str, labels: Iterable[str] = ()) -> Gauge:
+            return Gauge(name, meaning, labels, registry=self.registry)
 
         self._in_flight = gauge("wwwserve_requests_in_flight", "Local clients' requests in flight.")
         self._queue = gauge("wwwserve_requests_waiting", "Requests that wait in the node for the engine or for a peer.")
@@ -302,43 +301,31 @@ class NodeMetrics:
             "wwwserve_engine_metrics_age_seconds",
             "Age of the engine's latest metrics; +Inf before the first. Stale metrics are ignored.",
         )
-        peers = Gauge("wwwserve_peers", "Peers by status.", ("status",), registry=self.registry)
+        peers = gauge("wwwserve_peers", "Peers by status.", ("status",))
         self._peers = {status: peers.labels(status) for status in PEERS}
-        faults = Gauge("wwwserve_fault", "1 while a fault stops or limits trade.", ("cause",), registry=self.registry)
+        faults = gauge("wwwserve_fault", "1 while a fault stops or limits trade.", ("cause",))
         self._faults = {cause: faults.labels(cause) for cause in FAULTS}
-        self._node = Gauge(
-            "wwwserve_node_info",
-            "Always 1; the labels identify the node.",
-            ("id", "name", "policy", "version"),
-            registry=self.registry,
-        )
-        self._versions = Gauge(
+        self._node = gauge("wwwserve_node_info", "Always 1; the labels identify the node.", ("id", "name", "policy", "version"))
+        self._versions = gauge(
             "wwwserve_policy_info",
             "Always 1; the labels identify the policy and the trained reserve that the node runs.",
             ("kind", *VERSION_LABELS),
-            registry=self.registry,
         )
         self._age.set(float("inf"))
         self._engines = _Engines()
         self.registry.register(self._engines)
-
-    def _declare_outlook(self) -> None:
-        self._uncleared = Gauge(
+        self._uncleared = gauge(
             "wwwserve_uncleared_credits",
             "Vouchers that the ledger has not paid yet: owed by the node (payable), and to it (receivable).",
             ("direction",),
-            registry=self.registry,
         )
-        self._trade_left = Gauge(
+        self._trade_left = gauge(
             "wwwserve_trade_left_seconds",
             "Estimated time until trade without the ledger reaches a limit; 0 if it needs escrows, +Inf if it reaches none.",
             ("side",),
-            registry=self.registry,
         )
-        self._copy_age = Gauge(
-            "wwwserve_ledger_copy_age_seconds",
-            "Wall-clock age of the node's copy of the ledger; +Inf without a copy.",
-            registry=self.registry,
+        self._copy_age = gauge(
+            "wwwserve_ledger_copy_age_seconds", "Wall-clock age of the node's copy of the ledger; +Inf without a copy."
         )
         self.outlook(TradeOutlook(buying_left_s=float("inf"), selling_left_s=float("inf")), None)
 
