@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import sys
 from collections import Counter, defaultdict
 
 from prometheus_client.parser import text_string_to_metric_families
@@ -10,6 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
+from live_bridge.tables import print_table
 
 MOST_BYTES = 64 << 20
 HEAD = ("key", "model", "requests", "in time", "by peers", "prompt tokens", "answer tokens")
@@ -23,10 +23,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     rows = table(asyncio.run(_read(args.url.rstrip("/"))))
-    widths = [max(len(row[k]) for row in (HEAD, *rows)) for k in range(len(HEAD))]
-    for row in (HEAD, *rows):
-        cells = [cell.ljust(width) if k < 2 else cell.rjust(width) for k, (cell, width) in enumerate(zip(row, widths, strict=True))]
-        sys.stdout.write("  ".join(cells).rstrip() + "\n")
+    print_table([HEAD, *rows], text_columns=2)
     return 0
 
 
