@@ -25,24 +25,20 @@ class ClientWriter(DirectWriter):
         me     name of this node, for executions that no peer has done
         user   the client's own request, if `job` is its duplicate
         """
-        self._response = response
+        self.response = response
         self._job = job
         self._me = me
         self._now = now
         self._user = user or job
 
-    @property
-    def response(self) -> Response:
-        return self._response
-
     def for_duplicate(self, duplicate: InFlightRequest) -> "ClientWriter":
         """Allow a second execution to answer, too."""
-        return ClientWriter(self._response, duplicate, self._me, self._now, self._job)
+        return ClientWriter(self.response, duplicate, self._me, self._now, self._job)
 
     def direct_response(self) -> Response | None:
         """Return the client's response, if this execution answers it and a write need not wait."""
         is_direct = self._user.answerer == self._job.id and not self._prefix
-        return self._response if is_direct and self._response.is_writable() else None
+        return self.response if is_direct and self.response.is_writable() else None
 
     def _is_first(self) -> bool:
         user = self._user
@@ -61,8 +57,8 @@ class ClientWriter(DirectWriter):
     async def whole(self, status: int, headers: Headers, body: bytes) -> None:
         if self._is_first():
             self._user.answered_s = self._now()
-            if not self._response.started:
-                self._response.send(status, self._headers(headers), body)
+            if not self.response.started:
+                self.response.send(status, self._headers(headers), body)
             elif is_streamed(headers):
                 self._end_with(body)
             else:
@@ -71,20 +67,20 @@ class ClientWriter(DirectWriter):
                 self.fail(error if "error" in error else error_body(self._job.path, status, text, "executor_failed"))
 
     async def head(self, status: int, headers: Headers) -> None:
-        if self._is_first() and not self._response.started:
-            self._response.start(status, self._headers(headers))
+        if self._is_first() and not self.response.started:
+            self.response.start(status, self._headers(headers))
 
     async def write(self, chunk: bytes) -> None:
         if self._user.answerer == self._job.id:
             if chunk and self._prefix:
                 chunk = self._prefix + chunk
                 self._prefix = b""
-            await self._response.write(chunk)
+            await self.response.write(chunk)
 
     async def end(self) -> None:
         if self._user.answerer == self._job.id:
             self._user.answered_s = self._now()
-            self._response.end()
+            self.response.end()
 
     async def cut(self, code: str, tokens: int) -> None:
         """End a stream without [DONE]: with the engine's own error event, or else with one that says how many tokens came."""
@@ -104,8 +100,8 @@ class ClientWriter(DirectWriter):
         self._end_with(b"\n\nevent: error\ndata: %b\n\n" % json.dumps(content, separators=(",", ":")).encode())
 
     def _end_with(self, events: bytes) -> None:
-        self._response.write_now(events)
-        self._response.end()
+        self.response.write_now(events)
+        self.response.end()
 
     def keep_alive_if_silent(self) -> None:
         """Send a comment if no token has come since the last call."""
@@ -115,7 +111,7 @@ class ClientWriter(DirectWriter):
 
     def keep_alive(self) -> None:
         """Send a comment: proxies cut silent connections. Later errors are events."""
-        response = self._response
+        response = self.response
         if response.is_writable():
             if not response.started:  # another executor may still take over
                 response.start(200, [pair for pair in self._headers(EVENTS) if pair[0] != b"x-served-by"])

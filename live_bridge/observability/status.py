@@ -356,11 +356,6 @@ class NodeStatus:
         mine = self._runner.view.balance()
         return GaugeValues(view.own_requests(), view.waiting(), mine.free_micro, mine.stake_micro, peers, self._engines())
 
-    @property
-    def _controller(self) -> str:
-        """Return who decides at present: paper or policy."""
-        return "paper" if self._runner.view.uses_paper_rules() else "policy"
-
     def totals(self) -> dict[str, int]:
         """Return the requests since the start of the node."""
         return {
@@ -398,7 +393,7 @@ class NodeStatus:
             "policy": self._policy_runner.name,
             **self.deployment,
             "last_reload": self.last_reload,
-            "controller": self._controller,
+            "controller": "paper" if self._runner.view.uses_paper_rules() else "policy",
             **self.policy_watch.report(),
             "tiers": self.tiers(),
             "credit_status": self._credit(),
