@@ -31,7 +31,7 @@ from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.monitor import monitor_of
-from live_bridge.engine.periodic import every
+from live_bridge.engine.periodic import cancel_all, every
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.reserve import LearnedReserve
 from live_bridge.engine.state_file import StateFile
@@ -191,7 +191,7 @@ class EngineManager:
                 works.append(ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s).learn)
             for work in works:
                 task = asyncio.create_task(every(self._runner, settings.tick_s, work, self._failed))
-                self._exits[engine].push_async_callback(_cancel, task)
+                self._exits[engine].push_async_callback(cancel_all, [task])
 
     def _serving(self) -> None:
         self.describe()
@@ -453,9 +453,3 @@ def _describe_error(engine: EngineController) -> str:
 def _differences(old: EngineSettings, new: EngineSettings) -> list[str]:
     prefix = f"engines[{old.label}]" if new.name else "engine"
     return [f"{prefix}.{key}" for key, value in asdict(new).items() if value != getattr(old, key)]
-
-
-async def _cancel(task: asyncio.Task[None]) -> None:
-    task.cancel()
-    with suppress(asyncio.CancelledError):
-        await task
