@@ -53,21 +53,16 @@ class Submission:
         self.left = len(self.jobs)  # unfinished sequences
         self.watched = watched
         self.turn: Turn | None = None
-        self._changed = False
-        self._waiter: asyncio.Future[None] | None = None
+        self._changed = asyncio.Event()
 
     def tell(self) -> None:
         """Report new output."""
-        self._changed = True
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
+        self._changed.set()
 
     async def change(self) -> None:
         """Wait for output since the last call; supports one waiter at a time."""
-        if not self._changed:
-            self._waiter = asyncio.get_running_loop().create_future()
-            await self._waiter
-        self._changed = False
+        await self._changed.wait()
+        self._changed.clear()
 
 
 class Totals:
