@@ -18,7 +18,6 @@ WORDS = re.findall(
 """The repeated text; nothing in it needs escaping in JSON."""
 DONE = b"data: [DONE]\n\n"
 STOP_REASONS = {"stop": "end_turn", "length": "max_tokens"}
-_LONG = WORDS * 32
 _MARK = "\x00"
 FENCED = re.compile(r"<<ANSWER ([AB]) [0-9a-f]+>>\n(.*?)\n<<END ANSWER", re.DOTALL)
 """The prompt format of live_bridge/duels/judge_server.py."""
@@ -31,8 +30,6 @@ ASKED = b"<<ANSWER A "
 def words(start: int, count: int) -> list[bytes]:
     """Return the words of an answer from the `start`-th on, one per token; the same start gives the same words."""
     start %= len(WORDS)
-    if start + count <= len(_LONG):
-        return _LONG[start : start + count]
     return (WORDS * ((start + count) // len(WORDS) + 1))[start : start + count]
 
 
@@ -89,13 +86,10 @@ class ResponseFormat:
 
     def last(self, index: int, text: str, reason: str | None) -> bytes:
         """Return the event with the last words of a choice."""
-        return self._event(index, {"content": text} if self.chat else {"text": text}, reason)
-
-    def _event(self, index: int, content: dict[str, str], reason: str | None) -> bytes:
         if self.chat:
             choice: dict[str, Any] = {
                 "index": index,
-                "delta": content,
+                "delta": {"content": text},
                 "logprobs": None,
                 "finish_reason": reason,
                 "token_ids": None,
@@ -103,7 +97,7 @@ class ResponseFormat:
             if reason is not None:
                 choice["stop_reason"] = None
         else:
-            choice = {"index": index, **content, "logprobs": None, "finish_reason": reason, "stop_reason": None}
+            choice = {"index": index, "text": text, "logprobs": None, "finish_reason": reason, "stop_reason": None}
             choice |= {"prompt_token_ids": None, "token_ids": None}
         return b"data: %b\n\n" % orjson.dumps({**self._opening(".chunk"), "choices": [choice]})
 
