@@ -362,9 +362,7 @@ class FairQueue:
 
 
 def dequeue(w: Any, r: int) -> None:
-    previous, following = NONE, w.node[SELF].queue_head
-    while following != r:
-        previous, following = following, w.request[following].next
+    previous = linked_list.find_previous(w.request, w.node[SELF].queue_head, r)
     drop_queue(w, SELF, r, previous)
 
 
