@@ -232,11 +232,6 @@ class Scheduler:
         queued = sum(engine.node.queued for engine in self.engines)
         return int(queued + self.peer_router.waiting())
 
-    def decoded(self, request: str) -> int:
-        """Return the tokens that the engine's measured pace has given a running request; 0 without admission control."""
-        r = self.slots.get(request)
-        return 0 if r is None else int(self.world.request[r].decoded)
-
     def set_backs(self) -> int:
         """Return the number of requests that admission control has set back so far."""
         return sum(engine.node.set_backs for engine in self.engines)

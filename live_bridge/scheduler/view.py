@@ -96,7 +96,9 @@ class SchedulerView:
         return self._scheduler.duels_open()
 
     def decoded(self, request: str) -> int:
-        return self._scheduler.decoded(request)
+        """Return the tokens that the engine's measured pace has given a running request; 0 without admission control."""
+        slot = self._scheduler.slots.get(request)
+        return 0 if slot is None else int(self._scheduler.world.request[slot].decoded)
 
     def forecast_tokens(self, tier: int, max_tokens: int) -> int:
         return int(forecast_output(self._scheduler.node, tier, max_tokens))
