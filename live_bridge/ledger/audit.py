@@ -7,14 +7,15 @@ of the one before, and every result follows from the rules. Receipts name entrie
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple
 
 import orjson
 
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit_tables import AuditTables
-from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, hash_chained, read_genesis
-from live_bridge.ledger.client import PREFIX, read_accounts, read_json
+from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, genesis_entry, hash_chained, read_genesis
+from live_bridge.ledger.client import read_accounts, read_entries
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.rules import LedgerRules
@@ -203,11 +204,7 @@ async def audit_url(
     on_lack  see read_accounts
     errors   AuditFailure, HttpError
     """
-
-    async def pages(first: int, most: int) -> list[ChainEntry]:
-        value = await read_json(client, "GET", f"{url}{PREFIX}entries?from={first}&limit={most}", b"")
-        return [from_json(each) for each in value["entries"]]
-
+    pages = partial(read_entries, client, url)
     try:
         auditor = Auditor((await pages(0, 1))[0], totals)
         view = await read_accounts(client, url, auditor.genesis, on_lack)

@@ -276,6 +276,12 @@ async def read_accounts(client: HttpClient, url: str, genesis: Genesis, on_lack:
     return view
 
 
+async def read_entries(client: HttpClient, url: str, first: int, limit: int) -> list[ChainEntry]:
+    """See Store.journal."""
+    page = await read_json(client, "GET", f"{url}{PREFIX}entries?from={first}&limit={limit}", b"")
+    return [from_json(entry) for entry in page["entries"]]
+
+
 async def read_signed_by(client: HttpClient, url: str, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
     """See Store.signed_by. A ledger up to release 0.7.0 ignores `signer`, so `from` makes it return nothing."""
     query = f"signer={signer}&sequence={sequence}&limit={limit}&from={2**62}"

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from live_bridge.context import NodeContext
@@ -14,8 +15,8 @@ from live_bridge.http.types import HttpError
 from live_bridge.identity import Identity, load
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure
-from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, read_genesis
-from live_bridge.ledger.client import PREFIX, read_json
+from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, genesis_entry, read_genesis
+from live_bridge.ledger.client import read_entries, read_json
 from live_bridge.ledger.copies import sync_file
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
@@ -60,7 +61,7 @@ class Custody:
                 await self.close()
             elif self._follower is None or self._follower.done():
                 if self.copy is None:
-                    self.copy = Replica(self._data_dir, self.genesis, self._pages, self._warn)
+                    self.copy = Replica(self._data_dir, self.genesis, partial(read_entries, self._client, KEEPER), self._warn)
                     with suppress(OSError):  # each update tries again, and warns
                         await self.copy.open()
                     self._wake.set()  # it is checked even if the keeper is down
@@ -176,10 +177,6 @@ class Custody:
                 if await self.update_copy(with_key=latest != grant or not (self._data_dir / KEY).exists()):
                     grant = latest
                 await asyncio.sleep(_FOLLOW_S)
-
-    async def _pages(self, first: int, most: int) -> list[ChainEntry]:
-        page = await read_json(self._client, "GET", f"{KEEPER}{PREFIX}entries?from={first}&limit={most}", b"")
-        return [from_json(entry) for entry in page["entries"]]
 
     async def _fetch_key(self) -> None:
         seed = await read_json(self._client, "GET", KEEPER + LEDGER_KEY, b"")

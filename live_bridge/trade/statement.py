@@ -21,8 +21,8 @@ from live_bridge.errors import UserError
 from live_bridge.factory import client_for
 from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
-from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, read_genesis
-from live_bridge.ledger.client import PREFIX, read_json, read_signed_by, read_view, read_vouchers
+from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, read_genesis
+from live_bridge.ledger.client import PREFIX, read_entries, read_json, read_signed_by, read_view, read_vouchers
 from live_bridge.ledger.copies import copy_path, describe_age
 from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import FILE, View, with_unbonded_stake
@@ -361,11 +361,7 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
             await store.close()
         return
     async with client_for(settings, url) as client:
-
-        async def pages(first: int, count: int) -> list[ChainEntry]:
-            page = await read_json(client, "GET", f"{url}{PREFIX}entries?from={first}&limit={count}", b"")
-            return [from_json(entry) for entry in page["entries"]]
-
+        pages = partial(read_entries, client, url)
         genesis = read_genesis((await pages(0, 1))[0].body)
         view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts?since=0", b""), genesis, "0")  # clears nothing
         yield Journal(
