@@ -12,7 +12,7 @@ from statistics import median_low
 from live_bridge.ledger.chain import ChainEntry
 from live_bridge.ledger.credit import CreditLines, settlements_for
 from live_bridge.trade.books import Books
-from live_bridge.trade.statement import LAST_DAY, Journal, Statement, ledger_day
+from live_bridge.trade.statement import LAST_DAY, Journal, Statement
 from wwwserve.market.market_config import MICRO
 
 
@@ -104,7 +104,7 @@ async def read_debts(journal: Journal, since: str, until: str) -> tuple[dict[str
     view, lines = journal.view, CreditLines(journal.genesis)
     await lines.read(journal.signed_by, view.head.place)
     by_place = {
-        entry.place: Payment(terms.payer, payee, terms.amount_micro, ledger_day(journal.genesis, entry.at_us), terms.reference)
+        entry.place: Payment(terms.payer, payee, terms.amount_micro, journal.genesis.day(entry.at_us), terms.reference)
         for payee in view.accounts
         for entry, terms in await settlements_for(payee, journal.genesis, journal.signed_by)
     }

@@ -53,10 +53,6 @@ class Journal:
     vouchers: Callable[[str, str], Awaitable[list[PresentedVoucher]]] | None = None  # see Store; None if the network uses none
 
 
-def ledger_day(genesis: Genesis, at_us: int) -> str:
-    return genesis.day(at_us)
-
-
 class Statement:
     """Sums of COUNTS and MONEY (micro-credits) by KEYS. A request counts on the day (UTC) on which it began."""
 
@@ -139,7 +135,7 @@ class Statement:
         while self._since and low < high:
             middle = (low + high) // 2
             [entry] = await pages(middle, 1)
-            if self._day(entry.at_us) < self._since:
+            if self._genesis.day(entry.at_us) < self._since:
                 low = middle + 1
             else:
                 high = middle
@@ -158,13 +154,10 @@ class Statement:
                     self._add(entry, orjson.loads(entry.body))
                 if entry.account == self._account and not self._reconcile(entry.at_us, sum(entry.after)):
                     return False
-            open_days = [self._day(entries[-1].at_us), self._penalty_day, *(day for day, _ in self._holds.values())]
+            open_days = [self._genesis.day(entries[-1].at_us), self._penalty_day, *(day for day, _ in self._holds.values())]
             if min(filter(None, open_days)) > self._last_day:
                 return True
         return self._reconcile(view.head.at_us, sum(view.accounts[self._account]))
-
-    def _day(self, at_us: int) -> str:
-        return ledger_day(self._genesis, at_us)
 
     def _add(self, entry: ChainEntry, transaction: dict[str, Any]) -> None:
         kind, terms = transaction["kind"], transaction.get("terms", {})
@@ -175,7 +168,7 @@ class Statement:
         change_micro = terms.get("amount_micro", 0) * (-1 if is_payer else 1)
         credited = terms.get("payer" if kind == "confirm" else "payee")  # a settlement returns credit to the payer of the money
         if kind in {"hold", "pay", "confirm"} and (is_payer or credited == self._account):
-            day, peer = self._day(entry.at_us), credited if is_payer else entry.account
+            day, peer = self._genesis.day(entry.at_us), credited if is_payer else entry.account
             if kind == "hold":
                 self._holds[terms["hold_id"]] = day, peer
             else:
@@ -190,7 +183,7 @@ class Statement:
         elif kind == "settle":
             self._settle(entry, terms, change_micro)
         elif kind == "duel" and self._account.encode() in entry.body:
-            self._penalty_day = self._day(entry.at_us)
+            self._penalty_day = self._genesis.day(entry.at_us)
         elif kind == "expire":
             for hold_id in transaction["holds"]:
                 self._holds.pop(hold_id, None)
@@ -199,7 +192,7 @@ class Statement:
         is_payer, hold = entry.account == self._account, self._holds.pop(terms["hold_id"], None)
         if entry.reason == "late":
             if is_payer or node_id(bytes.fromhex(terms["deadline"]["public"])) == self._account:
-                self._penalty_day = self._day(entry.at_us)
+                self._penalty_day = self._genesis.day(entry.at_us)
         elif hold and change_micro:
             hold_id = terms["hold_id"].removesuffix(RENEWED)
             model, usage = self._books.trade(hold_id) or ("", Usage(0, 0, terms["tokens"]))
@@ -226,7 +219,7 @@ class Statement:
             if self._penalty_day and self._penalty_day >= self._since:
                 return False
         elif balance_micro != self._expected_micro:
-            self.sums[self._penalty_day or self._day(at_us), "", ""]["penalties"] += self._expected_micro - balance_micro
+            self.sums[self._penalty_day or self._genesis.day(at_us), "", ""]["penalties"] += self._expected_micro - balance_micro
         self._expected_micro = balance_micro
         self._penalty_day = ""
         return True
