@@ -136,7 +136,7 @@ class Wallet:
             finally:
                 self._late.discard(asked)
             if made:
-                await self.settle_without_receipt(hold_id, 0, 0)
+                await self._submit_until_answered(self._signer.write(Settle(hold_id, 0, 0, None)))
 
         self._spawn(give_back())
 
@@ -146,10 +146,6 @@ class Wallet:
         """Settle an escrow: pay an amount, with the payee's signed receipt; retried until the ledger answers."""
         terms = Settle(held.hold_id, amount_micro, tokens, delivery, deadline)
         return await self._submit_until_answered(self._signer.write(terms))
-
-    async def settle_without_receipt(self, hold_id: str, amount_micro: int, tokens: int) -> TransactionReceipt:
-        """As `settle`; the amount must be less than the escrow."""
-        return await self._submit_until_answered(self._signer.write(Settle(hold_id, amount_micro, tokens, None)))
 
     async def settle_debt(self, payee: str, terms: Settle) -> tuple[int, TransactionReceipt]:
         """Settle an escrow; return the sequence number and the receipt of the last transaction. Safe to repeat.
