@@ -5,7 +5,6 @@ import importlib.util
 import os
 import re
 import shutil
-import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -60,18 +59,12 @@ async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None =
     environment = os.environ | WITHOUT_GPUS | ({"WANDB_RUN_GROUP": wandb_group} if wandb_group else {})
     environment.pop("WANDB_RUN_ID", None)  # the candidates cannot share one run
     with log.open("ab") as output:
-        command = sys.executable, "-m", "wwwserve", "train", *args
-        process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, env=environment)
-    try:
-        while True:
-            with suppress(TimeoutError):
-                return await asyncio.wait_for(process.wait(), PROGRESS_EVERY_S)
-            if re.search(r"( left|\d%)$", line := last_lines(log, 1)):
-                print(f"  {log.parent.name}: {line}", flush=True)
-    finally:
-        if process.returncode is None:
-            process.terminate()
-            await process.wait()
+        async with sizing.running_module("wwwserve", "train", *args, stdout=output, stderr=output, env=environment) as process:
+            while True:
+                with suppress(TimeoutError):
+                    return await asyncio.wait_for(process.wait(), PROGRESS_EVERY_S)
+                if re.search(r"( left|\d%)$", line := last_lines(log, 1)):
+                    print(f"  {log.parent.name}: {line}", flush=True)
 
 
 async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Path) -> list[str]:

@@ -4,7 +4,9 @@ import asyncio
 import json
 import math
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from asyncio.subprocess import PIPE, Process
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -88,6 +90,18 @@ def lengths_s(experiment: Experiment, start_s: float = 0.0) -> list[float]:
     return sorted({interval_s * math.ceil(length_s / interval_s) for length_s in long_enough})
 
 
+@asynccontextmanager
+async def running_module(module: str, *args: str, **options: Any) -> AsyncIterator[Process]:
+    """Start `python -m module`, and terminate it if it still runs when the block ends."""
+    process = await asyncio.create_subprocess_exec(sys.executable, "-m", module, *args, **options)
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            process.terminate()
+            await process.wait()
+
+
 async def simulate(
     experiment: Experiment,
     profiles: Sequence[str],
@@ -106,14 +120,8 @@ async def simulate(
         file = folder / f"{group}_of_the_card.yaml"
         file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
         args.append(f"{group}={file}")
-    command = sys.executable, "-m", "wwwserve.agents.evaluation.sample_episodes", *args
-    process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE)
-    try:
+    async with running_module("wwwserve.agents.evaluation.sample_episodes", *args, stdout=PIPE, stderr=PIPE) as process:
         output, errors = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.terminate()
-            await process.wait()
     if process.returncode:
         raise EpisodeError(errors.decode(errors="replace").strip() or f"the simulator ended with status {process.returncode}")
     return dict(json.loads(output.splitlines()[-1]))

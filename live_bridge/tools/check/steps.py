@@ -157,14 +157,9 @@ class Steps:
             args.append(f"--key-file={server.engine.api_key_file or '/dev/stdin'}")
         log = profile.with_suffix(".log")
         with log.open("wb") as output:
-            command = sys.executable, "-m", "live_bridge", "calibrate", *args
-            process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, stdout=output, stderr=output)
-        try:
-            await process.communicate(server.engine.inherited_key)
-        finally:
-            if process.returncode is None:
-                process.terminate()
-                await process.wait()
+            streams = {"stdin": asyncio.subprocess.PIPE, "stdout": output, "stderr": output}
+            async with sizing.running_module("live_bridge", "calibrate", *args, **streams) as process:
+                await process.communicate(server.engine.inherited_key)
         if not profile.exists():
             raise UserError(f"{log}: the calibration has failed: {last_lines(log, 1)}")
         with profile.open("a", encoding="utf-8") as file:
