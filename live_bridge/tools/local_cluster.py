@@ -217,9 +217,7 @@ class LocalCluster:
         with suppress(TimeoutError):
             await asyncio.wait_for(process.wait(), self._stop_s)
         signal_group(process.pid, signal.SIGKILL)  # also ends its child processes
-        await process.wait()
-        del self._running[name]
-        self._tell_keeper(-process.pid)
+        await self.gone(name)
 
     def _kill(self) -> None:
         """Kill the remaining processes without waiting, after a second Ctrl-C."""
