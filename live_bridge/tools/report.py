@@ -183,12 +183,10 @@ def draw(episode: Episode, live: Plays, found: Sequence[Comparison], path: Path)
     live     policy -> its live runs
     found    one comparison per policy
     """
-    from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
     lines = max(len(_judged(comparison)) for comparison in found)
     figure = Figure(figsize=(16, max(5.0, 1.6 + 0.34 * lines)), dpi=120, layout="constrained")
-    FigureCanvasAgg(figure)
     left, middle, right = figure.subplots(1, 3, width_ratios=(1.15, 0.95, 1.2))
     colours = _colours([comparison.policy for comparison in found])
     _latency(left, episode, live, colours)
