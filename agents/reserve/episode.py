@@ -1,6 +1,6 @@
 """Plays copies of a market minute by minute, each under its own reserve, and says what a minute costs."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -15,9 +15,6 @@ from wwwserve.market.autoscaler.learned import INTERVAL_S
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
 from wwwserve.reserve_model import FORMULA
 
-Sizing = Callable[[np.ndarray], np.ndarray]
-"""Maps rows of inputs to rows of outputs, as a ReserveModel does."""
-
 
 class Totals(NamedTuple):
     """Sums over the providers of each copy."""
@@ -29,17 +26,8 @@ class Totals(NamedTuple):
     starts: np.ndarray  # per engine
 
     @property
-    def attainment(self) -> np.ndarray:
-        return np.asarray(1.0 - self.missed / np.maximum(self.ended, 1.0))
-
-    @property
     def gpu_cost(self) -> np.ndarray:
         return np.asarray(self.dollars / self.always_on_dollars)
-
-
-def formula(inputs: np.ndarray) -> np.ndarray:
-    """A Sizing without a valid output, so that the formula applies."""
-    return np.full((len(inputs), len(OUTPUT_NAMES)), np.nan)
 
 
 class Episode:
@@ -85,13 +73,3 @@ def play_minute(episodes: Sequence[Episode], providers: LoadedPolicy) -> None:
             episode.step(levels)
     for episode in episodes:
         episode.end_minute()
-
-
-def play(episodes: Sequence[Episode], providers: LoadedPolicy, sizings: Sequence[Sizing]) -> Totals:
-    """Play episodes to their ends, with a sizing for each copy. Returns arrays (episodes, copies)."""
-    providers.policy.reset(episodes[0].batch.scenario.decision_interval_s)
-    while running := [episode for episode in episodes if episode.minutes_left]:
-        play_minute(running, providers)
-        for episode in running:
-            episode.size(np.array([sizing(inputs) for sizing, inputs in zip(sizings, episode.inputs, strict=True)]))
-    return Totals(*np.stack([episode.totals() for episode in episodes], axis=1))

@@ -31,12 +31,11 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.mixture import TrainingBatch, markets_of
-from wwwserve.games import DISPATCH, ELASTIC
+from wwwserve.games import ELASTIC
 from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
 
 CURVE_BASELINES = ELASTIC.curve_baselines
-FREE_GPU_BASELINES = DISPATCH.curve_baselines
 
 
 def learn(
