@@ -268,7 +268,7 @@ def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], Q
     with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()):  # the progress of many trainings is one bar
         batch = recipe.batch(run.seed, threads)
         settings = replace(recipe.learner_settings(batch), checkpoint_every=max(1, recipe.agents.steps // points))
-        trained, quote = learn(recipe, settings, batch, NoTracker(), seed=run.seed, folder=Path(folder), on_save=keep)
+        trained, quote = learn(recipe, settings, batch, NoTracker(), seed=run.seed, folder=Path(folder), on_checkpoint=keep)
     return [*stages[:-1], replace(stages[-1], wall_s=trained.wall_s)], quote
 
 

@@ -2,7 +2,6 @@
 
 import sys
 import time
-from collections.abc import Callable
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -45,14 +44,11 @@ def learn(
     tracker: Tracker,
     *,
     seed: int,
-    on_save: Callable[[Trained], None] | None = None,
     **options: Unpack[LoopOptions],
 ) -> tuple[Trained, QuoteFunction]:
-    """Learn the levels, then the quote function, and draw the curves; `on_save` gets the policy at each checkpoint."""
+    """Learn the levels, then the quote function, and draw the curves; `on_checkpoint` gets the policy at each checkpoint."""
     run, threads = recipe.run, torch.get_num_threads()
     folder = options["folder"]
-    if on_save:
-        options["on_checkpoint"] = on_save
     if run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
         compared = recipe.baselines()
