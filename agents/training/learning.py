@@ -19,6 +19,7 @@ from wwwserve.agents.policies.lineup import export_trained
 from wwwserve.agents.policies.registry import CARD_FILE, TUNED_OPEN_RULES, read_card
 from wwwserve.agents.signals import Terminated
 from wwwserve.agents.training import curve
+from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import LoopOptions, Trained
 from wwwserve.agents.training.quote_stage import learn_quote
@@ -65,7 +66,7 @@ def learn(
     if resumed and resumed.input_counts is not None and resumed.input_counts.shape == recorder.counts.shape:
         recorder.counts += resumed.input_counts.numpy()
     options["recorder"] = recorder
-    options["probe"] = partial(_probe, recipe, batch, recorder)
+    options["probe"] = partial(_probe, run, batch, recorder)
     try:
         trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
         if resumed and run.curve_seeds and trained.steps not in dict(read_curves(folder / METRICS).get(WELFARE_CURVE, [])):
@@ -92,9 +93,9 @@ def _exported_ranges(run: RunSettings, folder: Path) -> Ranges:
     return {}
 
 
-def _probe(recipe: PolicyRecipe, batch: TrainingBatch, recorder: RangeRecorder) -> dict[str, float]:
+def _probe(run: RunSettings, batch: TrainingBatch, recorder: RangeRecorder) -> dict[str, float]:
     recorder.record(batch.observations)
-    return recipe.own_metrics(batch) or _reward_parts(recipe.run, batch)
+    return batch.metrics() if isinstance(batch, DrawnBatch) else _reward_parts(run, batch)
 
 
 def _reward_parts(run: RunSettings, batch: TrainingBatch) -> dict[str, float]:

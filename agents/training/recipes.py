@@ -6,7 +6,7 @@ Settings are checked before anything slow is loaded, so batches and advice are i
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from wwwserve.agents.policies.registry import check_markups, folder_of, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
@@ -23,7 +23,6 @@ from wwwserve.market.quote_weights import WEIGHT_NAMES
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.advice import Advice
-    from wwwserve.agents.training.drawn_markets import DrawnBatch
     from wwwserve.envs.mixture import TrainingBatch
 
 RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
@@ -158,10 +157,6 @@ class PolicyRecipe(Recipe):
     def learner_settings(self, batch: "TrainingBatch") -> Learner:
         return self.agents
 
-    def own_metrics(self, batch: "TrainingBatch") -> dict[str, float]:
-        """Return the metrics of a step that replace the terms of the reward, if any."""
-        return {}
-
     def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
         """Find out how nodes should serve the exported policy, and score it that way."""
         from wwwserve.agents.training.advice import advise_reserve
@@ -212,9 +207,6 @@ class DrawnRecipe(PolicyRecipe):
         from wwwserve.agents.training.batches import drawn_batch
 
         return drawn_batch(self.run.training_env, self.run.market, self.agents, self.drawn, seed)
-
-    def own_metrics(self, batch: "TrainingBatch") -> dict[str, float]:
-        return cast("DrawnBatch", batch).metrics()
 
 
 @dataclass(frozen=True)
