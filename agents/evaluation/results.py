@@ -398,12 +398,9 @@ def _gains(evaluation: Evaluation) -> list[str]:
     for name, other in pairs:
         gain, latency = (evaluation.difference(name, other, metric) for metric in ("slo_attainment", "latency_s_mean"))
         assert gain is not None and latency is not None  # both have a value whenever a request is due
-        lines.append(f"{name} against {other}, seed by seed: attainment {_signed(gain)}, mean latency {_signed(latency)} s")
+        differences = f"attainment {statistics.cell(gain, '+.3g')}, mean latency {statistics.cell(latency, '+.3g')} s"
+        lines.append(f"{name} against {other}, seed by seed: {differences}")
     return lines
-
-
-def _signed(found: Estimate) -> str:
-    return f"{found.point:+.3g} [{found.low:+.3g}, {found.high:+.3g}]"
 
 
 def _cell(found: Estimate | None) -> str:

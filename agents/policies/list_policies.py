@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from wwwserve.agents.evaluation.results import show
-from wwwserve.agents.evaluation.statistics import Estimate, estimate
+from wwwserve.agents.evaluation.statistics import Estimate, cell, estimate
 from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, trained
 from wwwserve.conf import ConfigError, validate
@@ -75,7 +75,7 @@ def verify(entry: Entry) -> str:
     market = _simulation(entry, who.observation_version)
     batch = market.batch(networks=seeds, seed=first_seed, record=True, autoreset=False)
     found = estimate(run_episodes(batch, who, first_seed).played[who.name].metrics[METRIC])
-    summary = f"{METRIC} {_shown(found)} over {seeds} episodes, the card says {_shown(entry.score)}"
+    summary = f"{METRIC} {cell(found, '.3f')} over {seeds} episodes, the card says {cell(entry.score, '.3f')}"
     if not entry.score.low <= found.point <= entry.score.high:
         raise PolicyError(
             f"{entry.folder}: {summary}: not the policy, scenario or market of its card; train it again: {entry.card['reproduce']}"
@@ -129,7 +129,7 @@ def _list_current(found: Sequence[Entry]) -> int:
     shown = Table("policy", "use it for", "trained in", f"{METRIC} there")
     for entry in found:
         if entry.name not in LEGACY:
-            shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, _shown(entry.score))
+            shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, cell(entry.score, ".3f"))
     show(shown)
     print(f"For older releases and published experiments (docs/legacy.md): {', '.join(LEGACY)}")
     print("`wwwserve policies list --all` shows how each policy was trained.")
@@ -143,7 +143,7 @@ def _list_all(found: Sequence[Entry]) -> int:
     shown = Table("policy", "trained in", "agent-steps", f"{METRIC} there", Column("made by", overflow="fold"))
     for entry in found:
         steps = f"{entry.card['training']['agent_steps']:,}"
-        shown.add_row(entry.name, entry.home, steps, _shown(entry.score), escape(str(entry.card["reproduce"])))
+        shown.add_row(entry.name, entry.home, steps, cell(entry.score, ".3f"), escape(str(entry.card["reproduce"])))
     show(shown)
     return 0
 
@@ -157,10 +157,6 @@ def _verify(chosen: Sequence[Entry]) -> int:
             failed = True
             print(error, file=sys.stderr)
     return int(failed)
-
-
-def _shown(found: Estimate | None) -> str:
-    return "-" if found is None else f"{found.point:.3f} [{found.low:.3f}, {found.high:.3f}]"
 
 
 if __name__ == "__main__":
