@@ -65,20 +65,20 @@ def _contents_of(name: str, key: str) -> Iterator[object]:
     elif key == "profiles" and name.lower().endswith(YAML):
         yield asdict(profiles({name})[name])
     elif key == "reserve":
-        yield from _file_digests((reserve_model.SHIPPED if name == reserve_model.LEARNED else path) / reserve_model.WEIGHTS_FILE)
+        yield from content_digests((reserve_model.SHIPPED if name == reserve_model.LEARNED else path) / reserve_model.WEIGHTS_FILE)
     else:
-        yield from _file_digests(path)
+        yield from content_digests(path)
         folder = folder_of(name)
         for member in (members_of(folder) or [folder]) if folder else []:
             if (member / POLICY_FILE).is_file():
-                yield from _file_digests(member / POLICY_FILE)
+                yield from content_digests(member / POLICY_FILE)
                 yield read_card(member).get("quote_weights")
         for part in filter(None, split_quote(name)):
             if CLASS.fullmatch(part):
-                yield from _file_digests(*_module_files(part.partition(":")[0], set()))
+                yield from content_digests(*_module_files(part.partition(":")[0], set()))
 
 
-def _file_digests(*paths: Path) -> Iterator[str]:
+def content_digests(*paths: Path) -> Iterator[str]:
     for path in filter(Path.is_file, paths):
         with path.open("rb") as content:
             yield hashlib.file_digest(content, "sha256").hexdigest()

@@ -229,10 +229,7 @@ def input_digests(simulation: episodes.Simulation) -> list[str]:
         elif (folder := folder_of(name)) and folder.resolve().parent != ROOT / FOLDER:
             files.append(folder / POLICY_FILE)
     digests = [digest(asdict(simulation.profiles[name]), ()) for name in sorted(env.profile_names) if name.lower().endswith(YAML)]
-    for file in filter(Path.is_file, map(follow_move, files)):
-        with file.open("rb") as content:
-            digests.append(hashlib.file_digest(content, "sha256").hexdigest())
-    return digests
+    return [*digests, *fingerprint.content_digests(*map(follow_move, files))]
 
 
 def _play(name: str, entrant: Entrant, overrides: tuple[str, ...], seeds: int, path: Path) -> None:

@@ -1,6 +1,5 @@
 """What a run's folder records between starts, and how it is protected from other runs."""
 
-import hashlib
 import json
 import shutil
 import sys
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Self
 
 from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.jobs import digest
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import INPUTS_FILE as INPUTS_FILE  # noqa: PLC0414 - programs import it from here
@@ -55,8 +55,7 @@ class RunState:
 
 def auto_folder(settings: object) -> Path:
     """Name the folder of a run with resume=auto that was given none."""
-    digest = hashlib.sha256(json.dumps(settings, sort_keys=True, default=str).encode())
-    return Path("runs/auto", digest.hexdigest()[:12])
+    return Path("runs/auto", digest(settings, ())[:12])
 
 
 def checkpoint_files(folder: Path, after_steps: int = -1) -> list[Path]:
