@@ -1,8 +1,6 @@
 """Reads requests per time bin, as monitoring tools and spreadsheets export them; docs/scenarios.md describes the files."""
 
-import csv
 import re
-import zlib
 from collections import defaultdict
 from pathlib import Path
 from typing import NamedTuple
@@ -41,12 +39,8 @@ def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY) -
 
     errors   ValueError naming file, line, column, rule and value
     """
-    try:
+    with traces.naming_errors(path):
         return _read(path, stated or CountFormat(), key)
-    except (OSError, EOFError, zlib.error) as error:
-        raise ValueError(f"{path}: cannot be read: {error}") from None
-    except (ValueError, csv.Error) as error:
-        raise ValueError(f"{path}: {error}") from None
 
 
 def _read(path: Path, stated: CountFormat, key: str) -> CountTable:

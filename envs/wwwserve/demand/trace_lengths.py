@@ -1,13 +1,11 @@
 """Reads the token counts of a request log in bounded memory, and reduces them to quantiles."""
 
-import csv
 import gc
 import itertools
 import json
 import logging
 import os
 import sys
-import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import lru_cache
@@ -86,14 +84,11 @@ def summarize(path: Path, prompt_column: str | None, output_column: str | None, 
     """
     status = path.stat() if path.is_file() else None
     form = TraceFormat(prompt_column=prompt_column, output_column=output_column, format=format_name)
-    try:
-        return _summarize(path, form, status and (status.st_ino, status.st_ctime_ns, status.st_size))
-    except (OSError, EOFError, zlib.error) as error:
-        raise ValueError(f"{path}: cannot be read: {error}") from None
-    except traces.MissingColumnsError as error:
-        raise ValueError(f"{path}: {str(error).rpartition('; ')[0]}; {_NAME_COLUMNS}") from None
-    except (ValueError, csv.Error) as error:
-        raise ValueError(f"{path}: {error}") from None
+    with traces.naming_errors(path):
+        try:
+            return _summarize(path, form, status and (status.st_ino, status.st_ctime_ns, status.st_size))
+        except traces.MissingColumnsError as error:
+            raise ValueError(f"{str(error).rpartition('; ')[0]}; {_NAME_COLUMNS}") from None
 
 
 @lru_cache(maxsize=64)

@@ -12,7 +12,7 @@ import reprlib
 import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from importlib import import_module, resources
@@ -29,6 +29,7 @@ from wwwserve.envs.demand.trace_requests import Row as Row  # noqa: PLC0414 - pr
 from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.market.market_config import Range
 
+_FOLDER = resources.files("wwwserve.envs.demand") / "data" / "traces"
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
 """Column with the name of the provider, or its index within its group; without it, requests are distributed in turn."""
@@ -165,11 +166,7 @@ class MissingColumnsError(ValueError):
 
 def names() -> list[str]:
     """List the names of the traces in the folder `traces`."""
-    return sorted(
-        entry.name[:-4]
-        for entry in (resources.files("wwwserve.envs.demand") / "data" / "traces").iterdir()
-        if entry.name.endswith(".csv")
-    )
+    return sorted(entry.name[:-4] for entry in _FOLDER.iterdir() if entry.name.endswith(".csv"))
 
 
 def deal(path: str | Path, count: int) -> list[np.ndarray]:
@@ -348,30 +345,36 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
         values = np.array(_array(path)[:, :3])
         return _Trace(values, list(COLUMNS), "s", np.arange(len(values)))
     source = f"envs/wwwserve/demand/data/traces/{path}.csv" if _is_shipped(path) else str(path)
+    with naming_errors(source), ExitStack() as files:
+        text = open_text(path, files)
+        is_json = trace_json.is_json(text)
+        try:
+            header, rows, separator = find_table(text, is_json, form)
+        except ValueError as error:
+            if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
+                raise
+            if replace(form, format=None) != TraceFormat():
+                raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
+        else:
+            requests = RequestRows(header, rows, find_columns(header, form), form.format)
+            trace = _parse(header, iter(requests), separator, form, enough, skips_failed=True)
+            for note in requests.notes():
+                _LOG.warning("%s: %s", source, note)
+            _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
+            return trace
+        documents = list(trace_json.documents(text))
+        values, failed = load_generators.read(documents)
+        _warn_of_failed(source, failed, len(values))
+        labels = load_generators.keys(documents)
+        time_unit = f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)"
+        return _Trace(values, labels, time_unit, np.arange(len(values)))
+
+
+@contextmanager
+def naming_errors(source: str | Path) -> Iterator[None]:
+    """Raise the errors of reading a file as a ValueError that begins with its name."""
     try:
-        with ExitStack() as files:
-            text = open_text(path, files)
-            is_json = trace_json.is_json(text)
-            try:
-                header, rows, separator = find_table(text, is_json, form)
-            except ValueError as error:
-                if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
-                    raise
-                if replace(form, format=None) != TraceFormat():
-                    raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
-            else:
-                requests = RequestRows(header, rows, find_columns(header, form), form.format)
-                trace = _parse(header, iter(requests), separator, form, enough, skips_failed=True)
-                for note in requests.notes():
-                    _LOG.warning("%s: %s", source, note)
-                _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
-                return trace
-            documents = list(trace_json.documents(text))
-            values, failed = load_generators.read(documents)
-            _warn_of_failed(source, failed, len(values))
-            labels = load_generators.keys(documents)
-            time_unit = f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)"
-            return _Trace(values, labels, time_unit, np.arange(len(values)))
+        yield
     except (OSError, EOFError, zlib.error) as error:
         raise ValueError(f"{source}: cannot be read: {error}") from None
     except (ValueError, csv.Error) as error:
@@ -465,8 +468,7 @@ def _is_shipped(path: str | Path) -> bool:
 
 def open_text(path: str | Path, files: ExitStack) -> TextIO:
     """Open a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
-    shipped = resources.files("wwwserve.envs.demand") / "data" / "traces"
-    file = shipped / f"{path}.csv" if _is_shipped(path) else follow_move(Path(path))
+    file = _FOLDER / f"{path}.csv" if _is_shipped(path) else follow_move(Path(path))
     if not file.is_file():
         raise ValueError(
             f"no such trace; give one of {', '.join(names())}, or the path of a file with columns {', '.join(COLUMNS)}"
