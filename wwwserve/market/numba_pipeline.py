@@ -86,17 +86,11 @@ class _PartLowering(_Lowering):
         state.flags = state.flags.copy()
         state.flags.no_compile = True
         super().run_pass(state)
-        lowered = state["cr"]._replace(cfunc=_Name(state.func_id.func_qualname))
+        # a placeholder for the Python-callable function that numba expects; callers find the callee's code by it
+        lowered = state["cr"]._replace(cfunc=object())
         state.targetctx.insert_user_function(lowered.cfunc, lowered.fndesc, [state.library])
         state["cr"] = lowered
         return True
-
-
-class _Name:
-    """Placeholder for the Python-callable function that numba expects; callers find the callee's code by it."""
-
-    def __init__(self, text: str) -> None:
-        self.text = text
 
 
 @contextmanager
