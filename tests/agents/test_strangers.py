@@ -12,7 +12,7 @@ from wwwserve.agents.evaluation.results import merge
 from wwwserve.agents.policies import hindsight
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
-from wwwserve.market.action import OPEN_MASK_SIZE, PRICE_LEVELS
+from wwwserve.market.action import PRICE_LEVELS, mask_width
 from wwwserve.market.observation import PRICE_AT, SIZE_BY_VERSION
 
 
@@ -20,7 +20,7 @@ def act(loaded, rows=1, own=2.0, rivals=2.0):
     observation = np.full((rows, SIZE_BY_VERSION[5]), 0.5, np.float32)
     observation[:, [PRICE_AT.markup, PRICE_AT.peers_markup]] = own / (2 + own), rivals / (2 + rivals)
     loaded.policy.reset(20.0)
-    return loaded.policy.act(observation, np.ones((rows, OPEN_MASK_SIZE), np.int8))
+    return loaded.policy.act(observation, np.ones((rows, mask_width(len(PRICE_LEVELS))), np.int8))
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 
 from wwwserve.envs import config_files
 from wwwserve.market import payment, pricing, provider
-from wwwserve.market.action import ALL_TIERS, LEVELS, OPEN_MASK_SIZE, PRICE_LEVELS
+from wwwserve.market.action import ALL_TIERS, LEVELS, PRICE_LEVELS, mask_width
 from wwwserve.market.autoscaler import decide
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records
@@ -96,7 +96,7 @@ def test_false_gossip_moves_prices_only_within_bounds(claimed, advantage, markup
 )
 def test_an_engine_runs_while_no_peer_would_serve_its_users(state, can_pay, allowed):
     node = record(provider.PROVIDER, **{"tier_rate": [1.0, 0.0, 0.0], "sellers": [1, 0, 0], "peers_markup": 2.0} | state)
-    mask = [1] * OPEN_MASK_SIZE
+    mask = [1] * mask_width(len(PRICE_LEVELS))
     node.releasable, node.lacks_sellers = 1, decide.lacks_sellers(node, can_pay)
     limits = SimpleNamespace(**NO_LIMITS, target_attainment=0.0)
     decide.write_mask(mask, FleetState([node], [], [], [], [0], [], None, None, limits, is_provider=False), 0, 0.0)

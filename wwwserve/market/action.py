@@ -76,7 +76,6 @@ HEAD_TABLE = (
 """Price comes last: only the open market has it, and sets its number of levels. Every other head has LEVELS levels."""
 ACCEPT, FORWARD, COMMIT, PRICE = range(len(HEAD_TABLE))
 OPEN_ACTION_NAMES = tuple(head.name for head in HEAD_TABLE)
-OPEN_MASK_SIZE = sum(len(head.labels) for head in HEAD_TABLE)
 ACTION_NAMES = OPEN_ACTION_NAMES[:PRICE]
 """The heads that every market has."""
 ACTION_NVEC = tuple(len(head.labels) for head in HEAD_TABLE[:PRICE])
