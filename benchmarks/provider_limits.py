@@ -8,13 +8,11 @@ import argparse
 import heapq
 import itertools
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from typing import Any
 
 import numpy as np
 
-from benchmarks.measure import command_line, report, show
 from live_bridge.engine.reserve import query_reserve
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
@@ -23,7 +21,6 @@ from live_bridge.scheduler.tables import CAPACITY, OWN_MODEL, SELF
 from live_bridge.tools import cluster_config
 from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.scenario import Episode
-from wwwserve.agents.evaluation import statistics
 from wwwserve.conf import validate
 from wwwserve.market import engine_model, ledger, membership, payment
 from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE
@@ -35,9 +32,6 @@ from wwwserve.market.market_config import MICRO, MarketConfig
 from wwwserve.market.profile import EngineProfile, to_record
 from wwwserve.market.provider import RELEASED
 from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA, load_reserve
-
-FIRST_SEED = 100
-"""Lower seeds guided the rules."""
 
 
 class VirtualNode:
@@ -242,28 +236,3 @@ def measure(policy: str, seed: int) -> list[list[float]]:
         scores.append([float(np.mean([numbers(run, episode)[name] for run in replays])) for name in ("slo_attainment", "gpu_cost")])
         scores.append([*VirtualMarket(episode, policy).play()])
     return scores
-
-
-def main() -> None:
-    parser = command_line("provider_limits", __doc__, "4 episodes instead of 16")
-    parser.add_argument("--policy", default="ppo_provider_v2", help="default: %(default)s")
-    args = parser.parse_args()
-    seeds = range(FIRST_SEED, FIRST_SEED + (4 if args.quick else 16))
-    with ProcessPoolExecutor() as pool:
-        trained, unlimited, simulated, default = np.stack([*pool.map(partial(measure, args.policy), seeds)], axis=-1)
-    scores = {
-        "simulator without a target": trained,
-        "nodes without a target": unlimited,
-        "simulator": simulated,
-        "default nodes": default,
-    }
-    rows = [
-        [name, *(statistics.cell(statistics.estimate(values, statistics.mean), ".3f") for values in metrics)]
-        for name, metrics in (scores | {"default nodes minus simulator": default - simulated}).items()
-    ]
-    show(f"{args.policy}: means of {len(seeds)} episodes, with 95% intervals", ("", "attainment", "GPU cost"), rows)
-    report("provider_limits", {name: values.tolist() for name, values in scores.items()}, args.json)
-
-
-if __name__ == "__main__":
-    main()
