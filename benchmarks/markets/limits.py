@@ -1,29 +1,22 @@
 """Scores policies against always on in 15 drawn markets, under a trading node's limits."""
 
-from functools import partial
-from pathlib import Path
 from typing import Any
 
 import numpy as np
-from matplotlib.figure import Figure
 from numpy.typing import NDArray
 
 from benchmarks.measure import command_line, report, show
 from benchmarks.study import DRAWN_MARKETS, FIRST_SEED, TARGET, read_scenarios, simulation_of
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
-from wwwserve.agents.evaluation.plots import BLUE, INK, RED, draw_figure
+from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError, parse_value
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.scenario import Scenario
 from wwwserve.market.action import COMMIT, mask_index
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE
-from wwwserve.market.provider import SERVING
 
-SCENARIOS = DRAWN_MARKETS
 POLICIES = (
     "ppo_provider_v4,ppo_provider_v3,ppo_provider_v2,ppo_provider,"
     "benchmarks.markets.limits:Eager,tuned_autoscaler,pricing_rule,random"
@@ -66,44 +59,11 @@ def table_row(name: str, scores: NDArray[np.float64]) -> list[str]:
     return [name, f"{(lost <= 1.0).sum()}, {(lost <= 2.0).sum()} of {len(lost)}", f"{lost.max():.1f}", *means]
 
 
-def timeline(simulation: Simulation, name: str) -> NDArray[np.float64]:
-    """Return requests per s, serving engines and misses per s after each decision of one episode: (3, decisions)."""
-    policy = load(name, seed=FIRST_SEED)
-    market = make_batch(simulation, policy, FIRST_SEED, range(1), record=False)
-    steps = []
-
-    def record() -> None:
-        steps.append(
-            [market.totals()["arrived"][0], (market.engines()["power"] == SERVING).sum(), market.named_parts()["missed"].sum()]
-        )
-
-    play_episodes(market, policy, record)
-    arrived, serving, missed = np.transpose(steps)
-    interval_s = simulation.env.decision_interval_s
-    return np.array([np.diff(arrived, prepend=0) / interval_s, serving, missed / interval_s])
-
-
-def paint(env: Scenario, policy: str, figure: Figure) -> None:
-    before = timeline(simulation_of(env, {TARGET: None}), "ppo_provider")
-    after = timeline(simulation_of(env, {}), policy)
-    minutes = np.arange(1, env.steps + 1) * env.decision_interval_s / 60.0
-    demand, engines, misses = figure.subplots(3, 1, sharex=True)
-    demand.plot(minutes, before[0], color=INK)
-    for values, color, label in ((before, BLUE, "ppo_provider without limits"), (after, RED, f"{policy} with limits")):
-        engines.step(minutes, values[1], color=color)
-        misses.plot(minutes, values[2], color=color, label=label)
-    demand.set(title=env.name, ylabel="requests/s")
-    engines.set(ylabel="serving engines", ylim=(0, None))
-    misses.set(ylabel="misses/s", xlabel="minute")
-    misses.legend(frameon=False, fontsize=8)
-
-
 def main() -> None:
     parser = command_line("markets.limits", __doc__, "2 episodes instead of 8")
     parser.add_argument("settings", nargs="*", metavar="KEY=VALUE", help=f"such as env.engine_slowdown=1.3 or {TARGET}=null")
-    parser.add_argument("--markets", default=str(SCENARIOS), help="another folder or file of scenarios")
+    parser.add_argument("--markets", default=str(DRAWN_MARKETS), help="another folder or file of scenarios")
     parser.add_argument("--policies", default=POLICIES, help="default: %(default)s")
-    parser.add_argument("--plot", type=Path, help="PNG file for one episode of the first market and policy")
     args = parser.parse_args()
     policies = args.policies.split(",")
     try:
@@ -114,8 +74,6 @@ def main() -> None:
         parser.exit(2, f"{error}\n")
     columns = "", "within 1, 2 points", "worst", "points lost", "GPU cost", "welfare per 100 requests"
     show("against always on, with 95% intervals", columns, [*map(table_row, policies, scores)])
-    if args.plot:
-        draw_figure(args.plot, partial(paint, scenarios[0], policies[0]), (7.5, 5.0))
     report("limits", dict(zip(policies, scores.mean(axis=3).round(3).tolist(), strict=True)), args.json)
 
 

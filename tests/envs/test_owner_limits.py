@@ -6,8 +6,7 @@ import numpy as np
 import pytest
 
 from benchmarks import overload
-from benchmarks.markets.limits import SCENARIOS, TARGET, simulation_of
-from benchmarks.study import DAYS, FIRST_SEED
+from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, TARGET, simulation_of
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.conf import ConfigError
@@ -20,7 +19,7 @@ EAGER = "benchmarks.markets.limits:Eager"
 
 
 def market(name, **settings):
-    [file] = SCENARIOS.glob(f"{name}*")
+    [file] = DRAWN_MARKETS.glob(f"{name}*")
     return simulation_of(scenario(str(file)), settings)
 
 
