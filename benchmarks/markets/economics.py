@@ -1,4 +1,4 @@
-"""Checks the economics of a policy in the open market: prices by load and competition, gains from trade, and one wave."""
+"""Plots demand, price and running GPUs of a policy over one wave in the open market, or searches for a best response to it."""
 
 import argparse
 import sys
@@ -18,72 +18,37 @@ from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.plots import draw_figure
-from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.statistics import estimate, mean
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.scenario import Availability, Scenario, Wave
-from wwwserve.market.provider import RELEASED, SERVING
+from wwwserve.market.provider import RELEASED
 
-EPISODES, ALONE_EPISODES = 24, 64
-STEADY_MARKETS = ((8, 0.2), (8, 0.5), (8, 0.8), (8, 1.1), (2, 0.5), (4, 0.5), (16, 0.5), (32, 0.5))
-"""Providers, and the level of demand of each."""
-
-
-def _default_with(count: int, wave: Wave, **changes: Any) -> Scenario:
-    env = scenario("waves")
-    group = replace(env.providers[0], count=count, availability=Availability(), **changes)
-    return replace(env, providers=[group], min_providers=None, wave=wave)
+EPISODES = 24
 
 
 def _watch(name: str, env: Scenario) -> dict[str, np.ndarray]:
-    """Return series of (steps, episodes); requests, sales and revenue are cumulative, and markups are summed over sellers."""
+    """Return series of (steps, episodes); requests, sales and revenue are cumulative."""
     policy = load(name, seed=FIRST_SEED)
     batch = make_batch(market_of(policy, env), policy, FIRST_SEED, range(EPISODES), record=False)
     steps = []
 
     def note() -> None:
-        trade, power = batch.trade(), batch.engines()["power"]
-        trade |= {"markup": trade["markup"] * (power == SERVING), "sellers": power == SERVING, "gpus": power != RELEASED}
+        trade = batch.trade() | {"gpus": batch.engines()["power"] != RELEASED}
         steps.append({key: values.sum(axis=1) for key, values in trade.items()} | {"requests": batch.totals()["arrived"]})
 
     play_episodes(batch, policy, note)
     return {key: np.array([step[key] for step in steps]) for key in steps[0]}
 
 
-def steady_prices(name: str, providers: int, level: float) -> dict[str, Any]:
-    steady = Wave(level=(level, level), depth=(0, 0), period_s=(1, 1))
-    series = _watch(name, _default_with(providers, steady, profiles=["a100_qwen3_8b"]))
-    return {
-        "price": rounded(estimate(series["revenue"][-1] / np.maximum(series["sales"][-1], 1), mean)),
-        "markup": rounded(estimate(series["markup"].sum(axis=0) / series["sellers"].sum(axis=0), mean)),
-        "sellers": round(float(series["sellers"].mean()), 2),
-    }
-
-
-def alone(name: str) -> dict[str, Any]:
-    """Compare each provider's reward with that of the same episode without trade."""
-
-    def rewards(name: str) -> np.ndarray:
-        policy = load(name, seed=FIRST_SEED)
-        batch = make_batch(market_of(policy, scenario("waves")), policy, FIRST_SEED, range(ALONE_EPISODES), record=False)
-        is_present = np.arange(batch.providers) < batch.present()[:, None]
-        return np.where(is_present, play_episodes(batch, policy).rewards, np.nan)
-
-    gains = rewards(name) - rewards("local_only")
-    return {
-        "providers": int(np.isfinite(gains).sum()),
-        "better_off": int((gains < 0).sum()),
-        "gain": rounded(estimate(np.nanmean(gains, axis=1), mean)),
-    }
-
-
 def wave(name: str) -> dict[str, Any]:
     """Means by minute of 12 providers under one wave, from trough to trough."""
     curve = (1.0 - np.cos(np.linspace(0.0, 2.0 * np.pi, 32, endpoint=False))).tolist()
-    env = _default_with(12, Wave(level=(0.55, 0.55), depth=(0.8, 0.8), period_s=(2400, 2400), curves=[curve]))
+    one_wave = Wave(level=(0.55, 0.55), depth=(0.8, 0.8), period_s=(2400, 2400), curves=[curve])
+    default = scenario("waves")
+    group = replace(default.providers[0], count=12, availability=Availability())
+    env = replace(default, providers=[group], min_providers=None, wave=one_wave)
     per_minute = round(60 / env.decision_interval_s)
     series = {key: values.mean(axis=1)[per_minute - 1 :: per_minute] for key, values in _watch(name, env).items()}
     requests, revenue, sales = (np.diff(series[key], prepend=0.0) for key in ("requests", "revenue", "sales"))
@@ -108,11 +73,10 @@ def main(arguments: list[str]) -> None:
         write_results(folder / "markets-deviation.json", results)
         print(f"{deviation(results)}\n\nwrote markets-deviation.json to {folder}")
         return
-    prices = {f"{count} providers, demand {level:g}": steady_prices(given.policy, count, level) for count, level in STEADY_MARKETS}
-    results |= {"prices": prices, "alone": alone(given.policy), "wave": wave(given.policy)}
+    results["wave"] = wave(given.policy)
     write_results(folder / "markets-economics.json", results)
     draw_figure(folder / "wave.png", partial(report.draw_wave, results), report.WAVE_SIZE)
-    print(f"{report.economics(results)}\n\nwrote markets-economics.json and wave.png to {folder}")
+    print(f"wrote markets-economics.json and wave.png to {folder}")
 
 
 if __name__ == "__main__":

@@ -40,21 +40,6 @@ def table(results: Found) -> str:
     return f"{markdown(heads, rows)}\n\n{legend}\n`{results['command']}`"
 
 
-def economics(results: Found) -> str:
-    """Prices by load and by the number of providers, and who gains from trade."""
-    rows = [
-        [label, cell(row["price"], ".2f"), cell(row["markup"], ".2f"), f"{row['sellers']:.1f}"]
-        for label, row in results["prices"].items()
-    ]
-    prices = markdown(["equal GPUs, steady demand", "credits per request", "markup", "sellers"], rows)
-    alone = results["alone"]
-    return (
-        f"{prices}\n\nIn the default scenario, {alone['better_off']} of {alone['providers']} providers "
-        "would have earned more alone.\n"
-        f"On average, the market adds {cell(alone['gain'], ',.0f')} to a provider's reward.\n`{results['command']}`"
-    )
-
-
 def draw_wave(results: Found, figure: Figure) -> None:
     wave = results["wave"]
     panels = {"requests_per_s": ("requests/s", "#555555"), "price": ("credits per request", RED), "gpus": ("running GPUs", BLUE)}
