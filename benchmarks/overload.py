@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from matplotlib.figure import Figure
 
-from benchmarks.measure import command_line, report, show
+from benchmarks.measure import command_line, report
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.plots import BLUE, INK, RED, draw_figure
 from wwwserve.agents.evaluation.statistics import margin_of_error
@@ -89,15 +89,11 @@ def play(traffic: Traffic, offered: float, policy: str, settings: dict[str, Any]
     during = (rows["arrival_s"] >= begin_s) & (rows["arrival_s"] < end_s)
     since_s = rows["arrival_s"] - 2 * traffic.phase_s
     goodput = np.bincount(rows["network"], in_time & during) / (end_s - begin_s)
-    is_late = ~in_time & (np.abs(since_s + traffic.phase_s / 2) < traffic.phase_s / 2)
-    waits_s = rows["ttft_s"][is_late & np.isfinite(rows["ttft_s"])]
     return {
         "offered": float(during.sum() / (episodes * (end_s - begin_s))),
         "goodput": float(goodput.mean()),
         "error": margin_of_error(goodput),
         "afterwards": float(in_time[(since_s >= RECOVERY_S) & (since_s < 2 * RECOVERY_S)].mean()),
-        "late_answered": len(waits_s) / max(int(is_late.sum()), 1),
-        "late_wait_s": float(np.median(waits_s)) if len(waits_s) else 0.0,
     }
 
 
@@ -124,25 +120,11 @@ def paint(results: dict[str, Any], figure: Figure) -> None:
     figure.axes[0].legend(frameon=False, fontsize=8)
 
 
-def table_row(title: str, result: dict[str, Any], offered: float) -> list[str]:
-    points = [result[name][LOADS.index(offered)] for name in COLORS]
-    node = points[-1]
-    return [
-        f"{title}, {offered:g}x",
-        *(f"{point['goodput']:.2f} ±{point['error']:.2f}" for point in points),
-        f"{node['afterwards']:.1%} ({result['node'][0]['afterwards']:.1%})",
-        f"{node['late_answered']:.0%} after {node['late_wait_s']:.0f} s",
-    ]
-
-
 def main() -> None:
     parser = command_line("overload", __doc__, "2 episodes instead of 8")
     parser.add_argument("--plot", type=Path, help="PNG file for goodput over offered load")
     args = parser.parse_args()
     results = {title: measure(traffic, 2 if args.quick else 8) for title, traffic in TRAFFIC.items()}
-    rows = [table_row(title, result, offered) for title, result in results.items() for offered in (1.0, 1.3, 2.0)]
-    columns = "", *COLORS, "a minute later (normal)", "late ones served"
-    show("requests in time per s, with 95% intervals", columns, rows)
     if args.plot:
         draw_figure(args.plot, partial(paint, results), (12.0, 3.2))
     report("overload", results, args.json)
