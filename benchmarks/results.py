@@ -190,7 +190,6 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
-    "quote_nodes: live/quote": ("welfare|attainment|cost", ()),
     "served: simulator/served-default": ("^(?!.*(as trained|always on))", ()),
     "providers: simulator/served-providers": ("", ("`ppo_provider_v3`",)),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),

@@ -20,14 +20,13 @@ from benchmarks.published import Found
 from benchmarks.quote.report import ROUTER
 from live_bridge.tools import cluster_config
 from live_bridge.tools.metric_diff import numbers
-from live_bridge.tools.scenario import FINISHED, Episode, RunResult
+from live_bridge.tools.scenario import Episode, RunResult
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
 from wwwserve.agents.git_info import source
 from wwwserve.conf import read_yaml
-from wwwserve.market.action import TIER_NAMES
 
 FOLDER = Path("runs/quote/nodes")
 REPLAYS = 8
@@ -37,8 +36,6 @@ METRICS = {
     "welfare": ("welfare", 1, ",.0f"),
     "slo_attainment": ("attainment, %", 100, ".1f"),
     "gpu_cost": ("GPU cost, %", 100, ".1f"),
-    "flex_at_home": ("flex requests at their origin, %", 100, ".1f"),
-    "flex_latency_s": ("median latency of flex requests, s", 1, ".1f"),
 }
 """Label, scale and format."""
 
@@ -54,12 +51,7 @@ def write_router_without_quote() -> Path:
 
 def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:
     """Average METRICS over runs of one episode."""
-    is_flex = np.array([request.tier == TIER_NAMES.index("flex") for request in episode.demand])
-    scores = []
-    for result in results:
-        flex = result.rows[is_flex & (result.rows["status"] == FINISHED)]
-        behaviour = {"flex_at_home": 1.0 - flex["delegated"].mean(), "flex_latency_s": np.median(flex["latency_s"])}
-        scores.append(numbers(result, episode) | behaviour)
+    scores = [numbers(result, episode) for result in results]
     return {key: round(float(np.mean([one[key] for one in scores])), 4) for key in METRICS}
 
 
@@ -101,8 +93,7 @@ def _interval(values: Array, form: str) -> str:
 
 def table(results: Found) -> str:
     episodes, rows = results["episodes"], []
-    for key in episodes[0]["formula"]["nodes"]:
-        label, scale, form = METRICS[key]
+    for key, (label, scale, form) in METRICS.items():
         cells = [label]
         for world in "nodes", "simulator":
             learned, formula = (scale * np.array([row[quote][world][key] for row in episodes]) for quote in QUOTES)
