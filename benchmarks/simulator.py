@@ -1,6 +1,6 @@
 """Speed and memory of the environment: `python -m benchmarks.simulator [--quick] [--json PATH]`.
 
-The market is that of v2, and the scenario the default one with 8 providers. The peer is PettingZoo's own `simple_spread_v4`
+The market is that of v4, and the scenario the default one with 8 providers. The peer is PettingZoo's own `simple_spread_v4`
 (package mpe2) with as many agents, stepped in the same run.
 """
 
@@ -26,7 +26,6 @@ TYPICAL, BUSY = np.array((4, 1, 4, 2)), np.array((4, 4, 3, 2))
 """Levels of accept, forward, commit and price, where the mask allows them."""
 AGENTS, NETWORKS, MEMORY_NETWORKS = 8, 64, 128
 PEER, ONE_THREAD, TWO_THREADS = "simple_spread_v4", "BatchedMarket", "BatchedMarket, 2 threads"
-FLAT_PRICE = "BatchedMarket, market-v2"
 Step = Callable[[], int]
 """Steps an environment once, resets it at the end of an episode, and returns the agent-steps."""
 
@@ -36,9 +35,9 @@ def default_scenario() -> Scenario:
     return replace(scenario, min_providers=None, providers=[replace(scenario.providers[0], count=AGENTS)])
 
 
-def batched(scenario: Scenario, networks: int, levels: np.ndarray = TYPICAL, threads: int = 1, market: str = "open") -> Step:
+def batched(scenario: Scenario, networks: int, levels: np.ndarray = TYPICAL, threads: int = 1) -> Step:
     """Step networks that are at different times of their episodes, as in training."""
-    terms, profiles = config_files.terms(market), config_files.profiles()
+    terms, profiles = config_files.terms("open"), config_files.profiles()
     batch = BatchedMarket(scenario, terms, profiles, networks=networks, seed=1, stagger=True, threads=threads)
     wanted = np.tile(levels[: len(batch.action_names)], (batch.networks * batch.providers, 1))
 
@@ -79,7 +78,6 @@ def speeds(repeats: int, seconds: float) -> dict[str, Any]:
     scenario = default_scenario()
     steps = {
         ONE_THREAD: batched(scenario, NETWORKS),
-        FLAT_PRICE: batched(scenario, NETWORKS, market="elastic"),
         TWO_THREADS: batched(scenario, NETWORKS, threads=2),
         "ParallelEnv": parallel(parallel_env(scenario, market="open", mask="info"), TYPICAL),
         "AEC": by_turns(env(scenario, market="open", mask="info"), TYPICAL),
@@ -92,9 +90,7 @@ def speeds(repeats: int, seconds: float) -> dict[str, Any]:
     show("Agent-steps, median (range)", ("interface", "per second", "per CPU second", f"over {PEER}"), rows)
     threads = ratios(wall[TWO_THREADS], wall[ONE_THREAD])
     print(f"two threads over one: {threads.text('.2f')}")
-    prices = ratios(cpu[ONE_THREAD], cpu[FLAT_PRICE])
-    print(f"market-v4 over market-v2: {prices.text('.2f')}")
-    return {"interfaces": figures, "v4 over v2, speed": prices, "2 over 1 threads, speed": threads}
+    return {"interfaces": figures, "2 over 1 threads, speed": threads}
 
 
 def in_new_processes() -> dict[str, float]:
