@@ -1,7 +1,6 @@
 """Draws the figures of the manual from benchmarks/results."""
 
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -105,15 +104,10 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "reserve": (lambda figure: reserve.draw_frontier(published.kept("simulator/reserve"), figure), reserve.FRONTIER_SIZE),
     "quote": (lambda figure: quote.draw(published.kept("simulator/quote"), figure), quote.SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
+    "trust": (lambda figure: REPORTS["trust"].figure(published.benchmark("trust"), figure), REPORTS["trust"].size),
 }
-UNPUBLISHED = ("learners", "speed", "elastic", "prices", "populations")
-"""Benchmarks whose figure no page shows."""
 
 
 def draw_all(folder: Path) -> list[Path]:
     """Draw every picture; returns the files."""
-    drawings = dict(DRAWINGS)
-    for name, report in REPORTS.items():
-        if name not in UNPUBLISHED:
-            drawings[name] = partial(report.figure, published.benchmark(name)), report.size
-    return [draw_figure(folder / f"{name}.png", *drawing) for name, drawing in drawings.items()]
+    return [draw_figure(folder / f"{name}.png", *drawing) for name, drawing in DRAWINGS.items()]
