@@ -3,6 +3,7 @@
 import asyncio
 import random
 import selectors
+from collections.abc import Callable
 from typing import Any
 
 
@@ -33,3 +34,13 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
     def lag(self) -> float:
         return self._chance.uniform(0.0, self._late_s)
+
+
+class ThreadlessLoop(VirtualLoop):
+    """Runs the work of threads at once: virtual time would not wait for them."""
+
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> "asyncio.Task[Any]":  # type: ignore[override]
+        async def call() -> Any:
+            return func(*args)
+
+        return self.create_task(call())

@@ -12,12 +12,11 @@ import resource
 import sys
 import tempfile
 import time
-from collections.abc import Callable
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from benchmarks.virtual_loop import VirtualLoop
+from benchmarks.virtual_loop import ThreadlessLoop
 
 if TYPE_CHECKING:
     from live_bridge.tools.cluster_config import ClusterConfig
@@ -39,15 +38,7 @@ def play(config: "ClusterConfig", episode: "Episode", policy: str) -> Run:
         return Run(*pickle.loads(file.read_bytes()))  # noqa: S301 - written by the child
 
 
-class _Loop(VirtualLoop):
-    """Without threads, during whose work the time would jump."""
-
-    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> "asyncio.Task[Any]":  # type: ignore[override]
-        async def call() -> Any:
-            return func(*args)
-
-        return self.create_task(call())
-
+class _Loop(ThreadlessLoop):
     def lag(self) -> float:
         return 0.001  # as with epoll
 

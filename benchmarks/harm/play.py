@@ -4,7 +4,7 @@ import asyncio
 import random
 import signal
 import tempfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -15,7 +15,7 @@ import yaml
 
 from benchmarks.harm.parsers import ParsingEngineServer
 from benchmarks.harm.situations import OBJECTIVES, Flow, Situation
-from benchmarks.virtual_loop import VirtualLoop
+from benchmarks.virtual_loop import ThreadlessLoop
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, load_profile, node_settings
 from live_bridge.engine.fake.server import SPREAD
@@ -39,18 +39,10 @@ class Score:
     throughput: float  # answers per s, until the last one
 
 
-class _InlineLoop(VirtualLoop):
-    """Runs the work of threads at once: virtual time would not wait for them."""
-
+class _InlineLoop(ThreadlessLoop):
     def time(self) -> float:
         self.now_s += 1e-9  # a node expects time to pass between two readings
         return self.now_s
-
-    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:  # type: ignore[override]
-        async def call() -> Any:
-            return func(*args)
-
-        return self.create_task(call())
 
 
 class Users:
