@@ -133,7 +133,6 @@ WRITERS: dict[str, Callable[[], str]] = {
     "scheduling": scheduling,
     "misbehaviour": misbehaviour,
     "model_weights": summaries.model_weights,
-    "limits": summaries.limits,
 }
 TABLES: dict[str, Callable[[Found], str]] = {
     **quote.TABLES,

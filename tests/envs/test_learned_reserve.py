@@ -6,8 +6,8 @@ import shutil
 import numpy as np
 import pytest
 
-from benchmarks.markets.limits import TARGET, simulation_of
 from benchmarks.reserve.cases import CASES, CONTENDERS, DAYS, RESERVE, Case, Contender, score
+from benchmarks.study import TARGET, simulation_of
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario
