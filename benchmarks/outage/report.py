@@ -1,35 +1,13 @@
 """Writes the tables of `benchmarks.outage`."""
 
-from benchmarks.measure import ratios
 from benchmarks.outage.availability import FAULTS, SLO_S
-from benchmarks.outage.costs import RATE, ROUNDS
 from benchmarks.outage.network import MARKETS
 from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 
-BASELINE, CURRENT = "0.10.0", "this version"
-
 
 def successes(counts: Found) -> str:
     return f"{counts['succeeded']} of {counts['sent']}"
-
-
-def cost_rows(result: Found) -> list[list[str]]:
-    runs = [result["costs"][version] for version in (BASELINE, CURRENT)]
-    entries = [f"{run['entries'] / sum(period['bought'] for period in run['periods']):.4f}" for run in runs]
-    rows = [
-        ["round trips to the keeper before a first token", *(f"{run['round_trips']:z.1f}" for run in runs)],
-        [f"ledger entries per purchase, at {RATE} a second for {result['load_s']:g} s", *entries],
-    ]
-    for kind, is_stream in ("whole answer", False), ("stream", True):
-        old, new = ([one["cpu_s"] / one["bought"] for one in run["periods"] if one["stream"] == is_stream] for run in runs)
-        rows.append([f"relative CPU time of all nodes per {kind}", "1", ratios(new, old).text(".2f")])
-    sizes = " and ".join(f"{int(purchases):,}" for purchases in result["audit_mb"])
-    for kind in "heap", "resident":
-        peaks = [[audit[version][kind] for audit in result["audit_mb"].values()] for version in (BASELINE, CURRENT)]
-        cells = [f"{short:.1f}, {long:.1f} ({long / short:.1f}x)" for short, long in peaks]
-        rows.append([f"audit of {sizes} escrows: peak {kind} MB", *cells])
-    return rows
 
 
 def tables(result: Found) -> str:
@@ -40,7 +18,6 @@ def tables(result: Found) -> str:
         f"Requests that are complete within {SLO_S:g} s under the default policies, with outages of {result['outage_s']:g} s:",
         markdown(["market, buyer", *(f"keeper {fault}" for fault in FAULTS)], faults),
         markdown(["buyer and seller, with the keeper killed", *MARKETS], changes),
-        markdown(["cost in the open market, with the keeper up", BASELINE, CURRENT], cost_rows(result)),
-        f"{host}. CPU time is the median and range of {ROUNDS} paired periods. `python -m benchmarks.outage`",
+        f"{host}. `python -m benchmarks.outage`",
     ]
     return "\n\n".join(parts)
