@@ -30,7 +30,7 @@ TEMPLATE_TOKENS = 64
 UNSEEN_TOKENS = 1 << 17
 """Allowance for what nothing in the request bounds, such as a video."""
 _PREAMBLE_TOKENS, _LONG_PREAMBLE_TOKENS = 640, 1536
-"""Allowance for a template's default system prompt, and again for its instructions for tools; see benchmarks/chat_templates.py."""
+"""Allowance for a template's default system prompt, and again for its instructions for tools."""
 _HAS_LONG_PREAMBLE = re.compile("devstral|gigachat", re.IGNORECASE)
 _TOOL_TOKENS, _ARGUMENT_TOKENS = 80, 24
 """Allowance for the markup of each. Many templates wrap every argument of an earlier tool call in XML."""
