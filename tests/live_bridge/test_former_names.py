@@ -6,10 +6,10 @@ from pkgutil import resolve_name
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-
-from live_bridge import factory
 from live_bridge.api.proxy import with_priority
 from live_bridge.api.request import InFlightRequest
+
+from live_bridge import factory
 from live_bridge.config import ApiSettings, EngineSettings, EventLogSettings, node_settings
 from live_bridge.duels.coordinator import DuelRun
 from live_bridge.engine.fake.requests import CompletionRequest
