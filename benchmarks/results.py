@@ -18,7 +18,7 @@ from benchmarks.live import report as live
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
 from benchmarks.outage import report as outage
-from benchmarks.owners import report as owners
+from benchmarks.owners import make_or_buy
 from benchmarks.paper import report as paper
 from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
 from benchmarks.quote import nodes as quote_nodes
@@ -171,10 +171,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "providers": served.providers_table,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,
-    "owners": owners.days_table,
-    "make_or_buy": owners.make_or_buy_table,
-    "week": owners.week_table,
-    "owners_among_strangers": owners.strangers_table,
+    "make_or_buy": make_or_buy.table,
     "check": live.check_tables,
     "check_headline": live.headline_table,
     "sizing": live.sizing_table,
