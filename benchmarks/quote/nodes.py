@@ -15,9 +15,9 @@ import yaml
 
 from benchmarks import virtual_nodes
 from benchmarks.measure import ROOT, command_line
-from benchmarks.provider_limits import VirtualMarket
 from benchmarks.published import Found
 from benchmarks.quote.report import ROUTER
+from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.tools import cluster_config
 from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.scenario import Episode, RunResult

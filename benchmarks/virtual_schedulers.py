@@ -1,25 +1,20 @@
-"""A market of default nodes against the simulator, both with the owner's limits and without.
+"""Plays an episode of the simulator on the schedulers of live nodes.
 
-The schedulers of live nodes trade in virtual time, with modelled engines and without a network: messages take no time,
+They trade in virtual time, with modelled engines and without a network: messages take no time,
 and no credit changes hands.
 """
 
-import argparse
 import heapq
 import itertools
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-import numpy as np
-
 from live_bridge.engine.reserve import query_reserve
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import CAPACITY, OWN_MODEL, SELF
-from live_bridge.tools import cluster_config
-from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.scenario import Episode
 from wwwserve.conf import validate
 from wwwserve.market import engine_model, ledger, membership, payment
@@ -218,21 +213,3 @@ class VirtualMarket:
         attained = len(due & self.attained)
         self.welfare = self.episode.reward.reward(attained=attained, missed=len(due) - attained, earned=0, dollars=self.dollars)
         return attained / len(due), self.dollars / always_on
-
-
-def simulate(policy: str, *options: str) -> Episode:
-    """Draw and simulate an episode as `live_bridge compare` does with these options."""
-    parser = argparse.ArgumentParser()
-    cluster_config.add_arguments(parser)
-    return cluster_config.read(parser.parse_args(options), [policy]).simulate([policy], replays=5)
-
-
-def measure(policy: str, seed: int) -> list[list[float]]:
-    """Return attainment and GPU cost in the simulator and on nodes, first without limits and then with the default ones."""
-    scores = []
-    for settings in (["env.limits.target_attainment=null"], []):
-        episode = simulate(policy, f"--seed={seed}", *settings)
-        [replays] = episode.played.values()
-        scores.append([float(np.mean([numbers(run, episode)[name] for run in replays])) for name in ("slo_attainment", "gpu_cost")])
-        scores.append([*VirtualMarket(episode, policy).play()])
-    return scores
