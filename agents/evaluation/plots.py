@@ -10,7 +10,6 @@ from typing import Any
 import numpy as np
 from matplotlib import colormaps
 from matplotlib.axes import Axes
-from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter
 
@@ -52,7 +51,6 @@ Curves = dict[str, list[tuple[float, float]]]
 def draw(evaluation: Evaluation, path: Path) -> Path:
     """Write the plot as a PNG file, atomically."""
     figure = Figure(figsize=(15, 9 if evaluation.has_prices else 4.9), dpi=120, layout="constrained")
-    FigureCanvasAgg(figure)
     left, middle, right, *below = np.ravel(figure.subplots(2 if evaluation.has_prices else 1, 3))
     if below:
         _trade(below, evaluation)
@@ -88,7 +86,6 @@ def draw_curves(metrics: Path, path: Path) -> Path | None:
     if not names:
         return None
     figure = Figure(figsize=(16, 2.6 * math.ceil(len(names) / CURVE_COLUMNS)), dpi=100, layout="constrained")
-    FigureCanvasAgg(figure)
     for index, name in enumerate(names, 1):
         axes = figure.add_subplot(math.ceil(len(names) / CURVE_COLUMNS), CURVE_COLUMNS, index)
         axes.plot(*zip(*series[name], strict=True), color=BLUE)
@@ -109,7 +106,6 @@ def draw_curves(metrics: Path, path: Path) -> Path | None:
 def draw_figure(path: Path, paint: Callable[[Figure], None], size: tuple[float, float]) -> Path:
     """Draw a picture of this size (inches) into a PNG file."""
     figure = Figure(figsize=size, dpi=120, layout="constrained")
-    FigureCanvasAgg(figure)
     paint(figure)
     for axes in figure.axes:
         _plain_frame(axes)
