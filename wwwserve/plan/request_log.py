@@ -373,8 +373,9 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
 def read(path: str, model: str | None, form: TraceFormat) -> History:
     try:
         with ExitStack() as files:
-            files.callback(gc.enable)
-            gc.disable()  # rows form no cycles, and looking for some would double the time
+            if gc.isenabled():
+                files.callback(gc.enable)
+                gc.disable()  # rows form no cycles, and looking for some would double the time
             text = None if path.endswith(traces.ARRAY_SUFFIX) else traces.open_text(path, files)
             try:
                 if text:
