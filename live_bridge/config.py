@@ -23,9 +23,9 @@ from wwwserve.agents.policies.registry import TARGET_POLICY as TARGET_POLICY  # 
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load_checked, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import source_of
-from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
+from wwwserve.conf.market_choice import MarketChoice, choose_market
 from wwwserve.conf.validation import warn_once
-from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN, game_of
 from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
@@ -650,7 +650,7 @@ def node_market(settings: NodeSettings, chosen: Container[str]) -> MarketChoice:
     cards = {}
     if "policy" in chosen and (training := training_of(settings.policy)):
         competes = training.market.get("payment") or (training.is_elastic and training.is_selfish)
-        cards[settings.policy] = kind_of_market(training.market) if competes else default
+        cards[settings.policy] = game_of(training.market).market if competes else default
     return choose_market("serve --public", cards=cards)
 
 

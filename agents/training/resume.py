@@ -14,10 +14,10 @@ from wwwserve.agents.training.run_state import SEE_CONFIG
 from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
 from wwwserve.conf.files import merge
-from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.stored_lengths import as_stored_in
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.former_names import BEFORE
+from wwwserve.games import game_of
 
 AUTO = "auto"
 WARM_START_COPY = ".warm_start"
@@ -189,7 +189,7 @@ def _stored_choices(folder: Path, stored: Mapping[str, Any]) -> dict[str, str]:
             choices["market"] = "elastic"
         return {group: choices[group] for group in GROUPS if group in choices}
     named = {group: stored[group]["name"] for group in ("env", "agents") if stored.get(group, {}).get("name") in names(group)}
-    return named | ({"market": kind_of_market(stored["market"])} if "market" in stored else {})
+    return named | ({"market": game_of(stored["market"]).market} if "market" in stored else {})
 
 
 def _keys(values: Mapping[str, Any], prefix: str) -> Iterator[str]:

@@ -14,13 +14,12 @@ from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.agents.training.settings import Learner, MappoLearner, ReserveLearner
 from wwwserve.conf import read_yaml
 from wwwserve.conf.command_line import market_of
-from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import names_its_file, warn_once
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import lengths
 from wwwserve.envs.selection import Selection
-from wwwserve.games import DISPATCH, ELASTIC, FLEET
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, game_of
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -187,7 +186,7 @@ def keep_shipped_policy(run: RunConfig) -> RunConfig:
         return run
     trained_in = read_yaml(shipped / registry.CARD_FILE).get("config", {}).get("market", {})
     market = run.game.market
-    if market == kind_of_market(trained_in):
+    if market == game_of(trained_in).market:
         return run
     name = f"{run.title}_{market}"
     warn_once(f"name: using {name}, since {shipped} is the policy of another market; to replace that one, set name={run.title}")

@@ -26,10 +26,11 @@ from live_bridge.training_terms import Training, advice_in, training_of
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, policy_of_provider, read_card, sets_prices
 from wwwserve.conf import ConfigError, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
-from wwwserve.conf.market_choice import choose_market, kind_of_market
+from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
+from wwwserve.games import game_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
@@ -221,7 +222,7 @@ def _is_default_limit(word: str) -> bool:
 def _policy_to_follow(policies: Sequence[str], urls: Sequence[str]) -> tuple[dict[str, str], Training | None]:
     """Return the markets that the policies ask for, in order of precedence, and the training of the first if it is followed."""
     trainings = {policy: training for policy in policies if (training := _training_to_follow(policy))}
-    markets = {policy: kind_of_market(training.market) for policy, training in trainings.items()}
+    markets = {policy: game_of(training.market).market for policy, training in trainings.items()}
     markets = markets or dict.fromkeys(filter(sets_prices, policies), "open")
     rules = {policy: "elastic" for policy in policies if policy.partition(":")[0] == "merit_order"}
     releases = next(iter(markets.values()), None) in {"open", "elastic"}

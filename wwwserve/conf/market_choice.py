@@ -2,9 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal
-
-from wwwserve.games import game_of
+from typing import Literal
 
 DEFAULT_MARKETS = {
     "train": "open",
@@ -79,8 +77,3 @@ def _needs_fixed_prices(command: str, key: str, value: str) -> bool:
     if key == "env.front_door":
         return not is_zero
     return key.startswith(_FIXED_PRICE_TERMS) and key != "market.price_levels"
-
-
-def kind_of_market(terms: Mapping[str, Any]) -> str:
-    """Name the shipped market that is closest to these terms."""
-    return game_of(terms).market
