@@ -6,7 +6,7 @@ import sysconfig
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict, is_dataclass
-from importlib.util import find_spec, resolve_name
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ from wwwserve.conf import YAML
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.config_files import Simulation, profiles, scenario
 from wwwserve.former_names import without_unused
+from wwwserve.rule_cache import imported_names
 
 WORLD = (
     *("market/**/*.py", "/reserve_model.py", "/reward_parts.py"),
@@ -98,14 +99,5 @@ def _module_files(module: str, seen: set[str]) -> Iterator[Path]:
         if not spec or not spec.origin or not spec.origin.endswith(".py") or (is_imported and spec.origin.startswith(_LIBRARIES)):
             return
         yield Path(spec.origin)
-        for name in _imports(Path(spec.origin), spec.parent):
+        for name in imported_names(ast.parse(Path(spec.origin).read_bytes()), spec.parent):
             yield from _module_files(name, seen)
-
-
-def _imports(file: Path, package: str | None) -> Iterator[str]:
-    for node in ast.walk(ast.parse(file.read_bytes())):
-        if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            parent = resolve_name("." * node.level + (node.module or ""), package)
-            yield from (parent, *(f"{parent}.{alias.name}" for alias in node.names))

@@ -39,12 +39,17 @@ def sources_of(module: str) -> list[Path]:
 def _imports(file: Path, package: str | None) -> Iterator[str]:
     """A rule cannot see what a function imports, so this reads only the module's own statements."""
     for statement in ast.parse(file.read_bytes()).body:
-        for node in () if isinstance(statement, ast.FunctionDef | ast.ClassDef) else ast.walk(statement):
-            if isinstance(node, ast.Import):
-                yield from (alias.name for alias in node.names)
-            elif isinstance(node, ast.ImportFrom):
-                parent = resolve_name("." * node.level + (node.module or ""), package)
-                yield from (parent, *(f"{parent}.{alias.name}" for alias in node.names))
+        if not isinstance(statement, ast.FunctionDef | ast.ClassDef):
+            yield from imported_names(statement, package)
+
+
+def imported_names(tree: ast.AST, package: str | None) -> Iterator[str]:
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            parent = resolve_name("." * node.level + (node.module or ""), package)
+            yield from (parent, *(f"{parent}.{alias.name}" for alias in node.names))
 
 
 @cache
