@@ -3,10 +3,11 @@
 import shlex
 from collections.abc import Mapping
 from dataclasses import fields
+from statistics import fmean
 from typing import Any
 
+from live_bridge.scheduler.engines import POLICY
 from live_bridge.tools.behaviour import EntryDifference
-from live_bridge.tools.check.planning import reserve_alone_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
@@ -58,19 +59,24 @@ def check_tables(results: Mapping[str, Any]) -> str:
         [" / ".join(map(summary.label, WORLDS)), *(heading for heading, _ in METRICS.values())],
         [[f"`{summary.name(role)}`", *(both_worlds(role, metric) for metric in METRICS)] for role in summary.roles],
     )
-    deciders = [row[:3] for row in summary.decision_table()[1:] if any(map(int, row[1:3]))]
-    decisions = markdown(["decided by", "starts", "releases"], deciders)
     engines = summary.calibration["errors"]
     errors = ", ".join(f"{name.replace('_', ' ')} {max(abs(one[name]) for one in engines):.1%}" for name in engines[0])
     command = shlex.join(arg for arg in shlex.split(summary.command) if not arg.startswith(LOCAL_FLAGS))
-    parts = [f"`{command}`", means, decisions]
-    notes = [f"The calibrations' largest held-out errors: {errors}."]
+    parts = [f"`{command}`", means]
+    own = [
+        f"{sum(count for decider, count in counts.items() if decider.startswith(POLICY))} of {counts.total()} {kind}"
+        for kind, counts in summary.decisions["policy"].items()
+    ]
+    notes = [f"The policy itself decided {' and '.join(own)}.", f"On held-out requests, calibrations erred by at most: {errors}."]
     if summary.reserve_alone and summary.design:
-        notes.append(reserve_alone_note(summary.reserve_alone, summary.design, summary.name("baseline")))
+        gains = f"gains {fmean(summary.reserve_alone['gains']):+.0f} over always on, and the policy {summary.design.gain:+.0f}"
+        notes.append(f"In the simulator, a constant under the learned reserve {gains}.")
     if summary.behaviour:
         parts.append("![Demand, running engines, accepted tiers and prices over time](figures/check.png)")
         flagged = ", ".join(f"`{one.entry}` ({role})" for role, entries in summary.behaviour.items() for one in entries)
-        notes.append(f"Observed entries beyond the simulator's noise: {flagged or 'none'}.")
+        notes.append(
+            f"Nodes and simulator agree on what policies observe, within its noise{f', except {flagged}' if flagged else ''}."
+        )
     if "release" in results:
         parts.insert(1, _release_note(results))
     return "\n\n".join([*parts, "\n".join(notes)])
