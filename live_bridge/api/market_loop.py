@@ -131,7 +131,7 @@ class MarketLoop(ScheduledLoop):
         event.is_counted = self._is_counted
         self._is_counted = self._is_counted or not peers
         has_peers = runner.view.peers_alive() or job.only_at
-        has_choice = runner.view.engine_count() > 1 or (event.asks_quotes and has_peers)
+        has_choice = len(runner.view.engines()) > 1 or (event.asks_quotes and has_peers)
         if (has_choice or runner.view.controls_admission()) and job.path in PATHS:
             job.turn = job.turn or self._market.conversations.turn_of(job.body, facts.prompt)
         if job.turn:

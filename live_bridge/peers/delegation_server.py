@@ -291,7 +291,7 @@ class DelegationServer:
 
     def engines_for(self, offer: Offer) -> tuple[int, ...]:
         """Return the own engines that can execute the work; none = all."""
-        if self._runner.view.engine_count() == 1:
+        if len(self._runner.view.engines()) == 1:
             return ()
         return self._engine_client.engines.able(offer.model, offer.prompt_tokens + offer.max_tokens)
 

@@ -133,9 +133,6 @@ class SchedulerView:
     def engines(self) -> Sequence[OwnEngine]:
         return tuple(self._scheduler.engines)
 
-    def engine_count(self) -> int:
-        return len(self._scheduler.engines)
-
     def has_one_fixed_engine(self) -> bool:
         return self._scheduler.own_engines.is_plain
 
