@@ -5,9 +5,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 from matplotlib.figure import Figure
 
-from benchmarks.baselines.report import CENTRAL_RULE as CENTRAL_RULE  # noqa: PLC0414 - the study shares these names
-from benchmarks.baselines.report import FORMATS, format_means, lead
-from benchmarks.baselines.report import NODE_RULE as NODE_RULE  # noqa: PLC0414 - likewise
+from benchmarks.baselines.report import CENTRAL_RULE, FORMATS, NODE_RULE, format_means, lead
 from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE
