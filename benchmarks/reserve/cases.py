@@ -62,7 +62,7 @@ _LATE_STEP = {
     "env.providers.0.demand.schedule": [[10_800, 2, 2], [12_000, 6, 6]],
 }
 CASES = {
-    "days": Case(DAYS, (*_WITH_TARGET, *SHIPPED)),
+    "days": Case(DAYS, (*_WITH_TARGET, *SHIPPED), {"env.limits.make_or_buy": True}),
     "five days": Case(LIGHT_DAYS, _ALL),
     "steep hours": Case(HOURS, (*_ALL, *SHIPPED), episodes=8),
     "slow engines": Case(DAYS, ("learned",), _SLOW),
