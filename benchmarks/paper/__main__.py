@@ -14,7 +14,7 @@ from wwwserve.agents.evaluation.served import Deployment
 
 
 def play_default(simulation: Simulation, settings: dict[str, float], episodes: int) -> dict[str, Any]:
-    """Play the published and the tuned rules on the episodes of `benchmarks.served`."""
+    """Play the published and the tuned rules on the episodes of `benchmark=open`."""
     published = play(simulation, [Deployment("paper", "paper", "")], episodes)
     return published | play(with_settings(simulation, settings), [Deployment(TUNED, "paper", "")], episodes)
 

@@ -3,6 +3,7 @@
 import pytest
 
 from benchmarks import tuned_paper
+from benchmarks.baselines.report import open_scores
 from benchmarks.paper import latencies, report
 from benchmarks.published import SETTINGS, TUNED, kept, settings_of
 from wwwserve import Simulation, load, scenario, terms
@@ -75,5 +76,5 @@ def test_suite_plays_the_tuned_settings(name):
     assert kept(f"paper/{name}")["entrants"][TUNED]["set"][1:] == overrides
 
 
-def test_tuned_rules_play_the_episodes_of_the_readme():
-    assert TUNING["default"]["paper"]["welfare"] == kept("simulator/served-default")["others"]["paper"]["welfare"]
+def test_tuned_rules_play_the_episodes_of_the_leaderboard():
+    assert TUNING["default"]["paper"]["welfare"] == pytest.approx(open_scores()["paper"]["welfare"][0], abs=1)
