@@ -33,6 +33,7 @@ def parent(tmp_path, monkeypatch):
         ("", "preset=finetune agents=recurrent_ppo", "conf/preset/finetune.yaml: agents.warm_start"),
     ],
 )
+@pytest.mark.long
 def test_training_names_the_source_of_a_wrong_value(tmp_path, text, overrides, message):
     (tmp_path / "mine.yaml").write_text(text, encoding="utf-8")
     with pytest.raises(ConfigError, match=f"^{message}"):

@@ -48,6 +48,7 @@ def test_a_provider_counts_the_advantages_of_present_peers_in_its_own_scenario()
     assert refined(gains, present, 1, peer_weight=0.5, bounds=[3])[present].tolist() == [2.0, 2.5, 8.0, 10.0]
 
 
+@pytest.mark.long
 def test_balance_gives_calm_and_overloaded_episodes_a_similar_weight() -> None:
     gains = np.array([[[1.0], [-1.0], [100.0], [-100.0]]], np.float32)
     calm, _, overloaded, _ = refined(gains, gains != 0.0, 2, balance=True).ravel()

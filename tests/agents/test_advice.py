@@ -47,6 +47,7 @@ def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
 
 
 @pytest.mark.parametrize("episodes", [1, 2, 4, 16])
+@pytest.mark.long
 def test_an_equal_policy_is_rarely_advised(episodes):
     ones = np.ones(episodes)
     trials = np.random.default_rng(0).normal(size=(2000, 2, episodes, 1))

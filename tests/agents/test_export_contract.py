@@ -134,6 +134,7 @@ def test_the_last_rollout_is_learned_from(setting, tmp_path):
 
 
 @pytest.mark.parametrize("algorithm", ["ppo", "mappo"])
+@pytest.mark.long
 def test_target_kl_ends_an_update_early(algorithm, tmp_path):
     settings = [f"agents={algorithm}", "agents.epochs=20", "agents.steps=24"]
     trackers = {limit: Mock(id=None) for limit in ("null", "0.001")}

@@ -39,6 +39,7 @@ def test_a_picture_is_drawn_and_nothing_else_is_left(names: tuple[str, ...], mar
     assert (tmp_path / "report.png").read_bytes().startswith(b"\x89PNG")
 
 
+@pytest.mark.long
 def test_the_same_evaluation_gives_the_same_picture(tmp_path: Path) -> None:
     draw(played("paper", slos_s=(3.0, 10.0)), tmp_path / "a.png")
     draw(played("paper", slos_s=(3.0, 10.0)), tmp_path / "b.png")

@@ -120,6 +120,7 @@ def test_cooperating_traders_do_not_set_prices_unless_asked_to(overrides, heads)
 
 
 @pytest.mark.parametrize("overrides", [[], ["agents.peer_weight=0.6"], ["preset=finetune"]])
+@pytest.mark.long
 def test_a_run_that_began_without_a_quote_search_continues_with_its_defaults(overrides, tmp_path):
     former = configure(RunConfig, [*FORMER_DEFAULTS, *overrides])
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(former)))

@@ -32,6 +32,7 @@ def is_compiled(env):
 
 
 @pytest.mark.parametrize("policy", ["ppo_general", "tuned_autoscaler"])
+@pytest.mark.long
 def test_a_switch_within_an_episode_changes_no_result(monkeypatch, policy):
     def play(switch_at):
         env, results, forms = market_v4.parallel_env(**SMALL), [], []

@@ -41,6 +41,7 @@ def digests_here(name: str) -> list[str]:
     return episode_digests(batch, batch.steps_per_episode + 3)
 
 
+@pytest.mark.long
 def test_another_process_plays_the_same_episode_with_plain_rules() -> None:
     words = [sys.executable, "-m", "tests.envs.wwwserve.play", ROGUES, str(SEED)]
     found = subprocess.run(

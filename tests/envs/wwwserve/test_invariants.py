@@ -97,7 +97,10 @@ def test_money_requests_sight_and_time_are_in_order_at_every_step(name: str, see
         watch.look()
 
 
-@pytest.mark.parametrize("name", [ROUGH, ROGUES, ELASTIC, *(pytest.param(name, marks=pytest.mark.long) for name in SCENARIOS)])
+FURTHER_SCENARIOS = [pytest.param(name, marks=pytest.mark.long) if name in SMALL else name for name in SCENARIOS]
+
+
+@pytest.mark.parametrize("name", [ROUGH, ROGUES, ELASTIC, *FURTHER_SCENARIOS])
 def test_the_record_of_an_episode_agrees_with_the_counts_and_rewards(name: str) -> None:
     networks = 2 if name == ROUGH else 1
     batch = make(name, networks=networks, seed=5, record=True, autoreset=False)

@@ -155,6 +155,7 @@ def test_a_resumed_run_keeps_its_lengths_unless_another_log_is_named(mine, tmp_p
 
 
 @pytest.mark.parametrize(("rows", "has_changed"), [("5,5\n", False), (None, False), ("5,6\n", True), ("", True)])
+@pytest.mark.long
 def test_a_resumed_run_warns_if_its_log_has_changed(mine, tmp_path, caplog, rows, has_changed):
     log = tmp_path / "log.csv"
     log.write_text(HEAD + "5,5\n")

@@ -80,6 +80,7 @@ def assert_requests(file, count, stated=None):
 
 @pytest.mark.parametrize("name", ["log.csv", "log.jsonl"])
 @pytest.mark.parametrize("source", USAGES)
+@pytest.mark.long
 def test_cached_and_reasoning_tokens_count_once(tmp_path, name, source):
     assert_requests(write(tmp_path / name, [{"arrival_s": second} | USAGES[source] for second in range(3)]), 3)
 

@@ -43,6 +43,7 @@ async def doctor(nodes, check):
 
 
 @pytest.mark.promise("R10")
+@pytest.mark.long
 async def test_each_step_of_a_rollout_names_the_weights_that_run(tmp_path):
     """Under load, a second policy is deployed, then a broken one, and the first returns. No request fails."""
     live = tmp_path / "ppo_wwwserve"

@@ -50,6 +50,7 @@ def test_nodes_match_the_simulator_among_expensive_peers():
     assert compare("reserve", 0, STEPS, has_expensive_peers=True)["forced to run"]
 
 
+@pytest.mark.long
 def test_nodes_run_a_learned_quote_as_the_simulator_does():
     assert compare("reserve", 1, 6, policy="ppo_router")["bills"]
 
