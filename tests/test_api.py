@@ -61,6 +61,8 @@ INTERNAL_SINCE_0_5_0 = (
     ),
 )
 """Prefixes of changed names that were new in 0.4.0 or 0.5.0, and not in their docs/api.md."""
+NAMESAKES = ("wwwserve.agents.reserve.episode.play:",)
+"""Internal functions that only share their name with a documented one."""
 Sources = dict[str, str]
 
 
@@ -209,6 +211,7 @@ def test_the_documented_names_of_a_later_release_are_called_as_before(tmp_path: 
     top_level = re.compile(rf"(?:{'|'.join(modules)})\.(\w+)")
     changes = [change for change in breaks(released, sources(ROOT), tmp_path) if change.startswith("wwwserve.")]
     changes = [change for change in changes if (name := top_level.match(change)) and name[1] in documented]
+    changes = [change for change in changes if not change.startswith(NAMESAKES)]
     assert [change.partition(":")[0] for change in changes] == ["wwwserve.envs.batch.export"]
 
 
