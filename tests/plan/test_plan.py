@@ -192,11 +192,11 @@ def test_sessions_are_served_from_the_prefix_cache(tmp_path):
     requests["prompt_tokens"], requests["output_tokens"] = 8000, 2
     cold = Twin(tmp_path / "cold", four_engines(), requests, 600.0).play(all_on())
     requests["session"], requests["shared_tokens"] = -7 - np.arange(len(requests)) % 2, 7900
-    assert Twin(tmp_path / "warm", four_engines(), requests, 600.0).play(all_on()).mean_s < 0.3 * cold.mean_s
+    assert Twin(tmp_path / "warm", four_engines(), requests, 600.0).play(all_on()).p50_s < 0.3 * cold.p50_s
 
 
 def row_of(key, cost, **more):
-    return Row(key, f"{key} {cost}", [Score(cost, 1.0, 1.0, 1.0, 0.0, np.zeros(1, int), np.zeros(1))], **more)
+    return Row(key, f"{key} {cost}", [Score(cost, 1.0, 1.0, 1.0, 1.0, 0.0, np.zeros(1, int), np.zeros(1))], **more)
 
 
 def test_a_row_that_fails_gives_way_to_its_safer_setting_or_the_next_cheapest():

@@ -39,6 +39,7 @@ BUILDING = threading.Lock()
 class Score:
     cost_per_month: float
     attainment: float
+    p50_s: float
     p95_s: float  # inf: more than 5 % of the requests are given up at their deadline
     mean_s: float  # of the answered requests
     starts_per_day: float
@@ -197,11 +198,12 @@ class Twin:
         log = market.world.log[: market.totals()["arrived"][0]]  # `outcomes` would copy it twice
         latencies = log["latency_s"][log["status"] != 0]
         answered = latencies[np.isfinite(latencies)]
-        p95_s = np.quantile(latencies, 0.95, method="higher") if len(latencies) else math.inf
+        p50_s, p95_s = np.quantile(latencies, (0.5, 0.95), method="higher") if len(latencies) else (math.inf, math.inf)
         engines = {name: float(values.sum()) for name, values in market.engines().items()}
         return Score(
             cost_per_month=engines["dollars"] * MONTH_S / env.horizon_s,
             attainment=float(attained / max(attained + missed, 1.0)),
+            p50_s=float(p50_s),
             p95_s=float(p95_s),
             mean_s=float(answered.mean()) if len(answered) else math.inf,
             starts_per_day=engines["starts"] * DAY_S / env.horizon_s,
