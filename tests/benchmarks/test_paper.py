@@ -77,4 +77,4 @@ def test_suite_plays_the_tuned_settings(name):
 
 
 def test_tuned_rules_play_the_episodes_of_the_leaderboard():
-    assert TUNING["default"]["paper"]["welfare"] == pytest.approx(open_scores()["paper"]["welfare"][0], abs=1)
+    assert TUNING["default"]["paper"]["welfare"] == open_scores()["paper"]["welfare"][0].round().tolist()
