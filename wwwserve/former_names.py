@@ -296,6 +296,8 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "masked": (False,),
     "reserve": ("formula",),
     "make_or_buy": (None,),
+    "size_estimator": (None,),
+    "sends_max_tokens": (True,),
     **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format", "format"), (None,)),
 }
 UNUSED_IN_0_8 = _UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}
@@ -313,7 +315,7 @@ def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, A
     """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
     import numpy as np
 
-    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet")} | saved
+    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet", "answers")} | saved
     for name in state.keys() & current.keys():
         old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
         if old.dtype.names and old.dtype != table.dtype and set(old.dtype.names) <= set(table.dtype.names or ()):

@@ -52,7 +52,7 @@ EXAMPLES = {
 STRIDE = 1 << 24
 """Offset in the market's random streams between two replays, larger than the draws of an episode."""
 DEMAND = ("arrival_s", "origin", "prompt_tokens", "output_tokens", "forecast_tokens", "slo_s", "tier")
-DETAILS = ("session", "shared_tokens", "ttft_slo_s", "tpot_slo_s")
+DETAILS = ("session", "shared_tokens", "ttft_slo_s", "tpot_slo_s", "max_tokens", "application")
 COSTS = ("weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s")
 """Of a profile: what grows with the duration of an iteration."""
 RESULT_FIELDS = ("executor", "latency_s", "ttft_s", "status")

@@ -11,6 +11,7 @@ max_requests: null          # another, fixed size instead of request_slots; furt
 max_duels: null             # the same for duel_slots; further duels are skipped, with a warning
 length_predictor: null      # true: forecasts are true lengths with an error; false: recent answers; null = false in an elastic market
 length_forecast_sigma: 0.5  # sigma of that predictor's log error; null = forecasts are max_tokens
+size_estimator: null        # true: forecasts are a node's, by workload and prompt size; null = only where nodes are predicted
 engine_jitter: 0.1          # engine coefficients vary by +- this an episode: the gap between simulator and hardware
 engine_slowdown: 1          # true time of an iteration over what providers believe: 1.3 = 30 % slower than their profiles
 engine_slowdown_spread: 1   # each episode draws that up to this factor off

@@ -202,7 +202,7 @@ class BatchedMarket:
         memory.require("networks", networks, tables.network_bytes(scenario, terms, profiles, record))
         log = tables.most_requests(scenario, profiles) if record else 0
         static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
-        sizes = tables.table_sizes(scenario, terms, profiles)
+        sizes = tables.table_sizes(scenario, terms, profiles) | {"length_classes": tables.length_classes(scenario)}
         self.records: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
         put(self.records.setting[0], "autoreset", int(self.autoreset))
         # Slots are first used in order, so the last usable one holds a prompt only if its table has been full.

@@ -89,6 +89,7 @@ class WorkloadClass:
     tpot_s: Span | None = None  # objective for the mean time per further token
     sessions: Sessions | None = None
     weight: Annotated[float, Range(0.0, 1000.0, "ratio")] = 1.0  # in the mix of workloads; 0: its tier exists without demand
+    sends_max_tokens: bool = True  # false: its clients state no limit, like OpenAI's SDK by default; the answers stay the same
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "_given", self.lengths)
@@ -347,6 +348,11 @@ class Scenario:
     max_in_flight: Count | None = None  # a load balancer rejects requests beyond this many per engine
     buyers: Buyers | None = None  # paying users, who choose a provider by its price or leave
     recorded: RecordedDemand | None = None
+    size_estimator: bool | None = None  # forecast lengths as a node does, by application; null = only where nodes are predicted
+
+    def with_node_forecasts(self) -> "Scenario":
+        """Select a node's forecasts, unless the scenario asks for others."""
+        return replace(self, size_estimator=True) if self.size_estimator is None and not self.length_predictor else self
 
     @property
     def steps(self) -> int:

@@ -28,7 +28,9 @@ def unused_settings(env: Scenario, market: MarketConfig) -> Iterator[Unused]:
     if env.front_door and env.front_door.target:
         weights = tuple(f"env.reward.{name}" for name in ("slo_met", "gpu_cost", "token_cost", "latency"))
         yield weights, "on the reward under a front door's target, which counts engine minutes; set env.reward.slo_missed"
-    if env.length_predictor is False or (env.length_predictor is None and market.elastic):
+    if env.size_estimator:
+        yield ("env.length_predictor", "env.length_forecast_sigma"), "while forecasts are a node's; set env.size_estimator=false"
+    elif env.length_predictor is False or (env.length_predictor is None and market.elastic):
         yield ("env.length_forecast_sigma",), "while forecasts come from recent answers; set env.length_predictor=true"
     if all(len(group.workloads) == 1 for group in env.providers):
         yield ("env.mix_s",), "where each provider has one workload; add another to env.providers.N.workloads"

@@ -3,8 +3,10 @@
 from wwwserve import former_names
 from wwwserve.envs.demand.sessions import lognormal, plan_next_turn, session_of
 from wwwserve.envs.demand.wave import STEP_S, wave_factor
+from wwwserve.envs.sim.estimator import classes_of
 from wwwserve.envs.sim.fleets import spec_of
 from wwwserve.envs.sim.state import SimRequest, SimTables
+from wwwserve.market import answer_lengths
 from wwwserve.market.forecast import forecast_output
 from wwwserve.market.jit import hot, jit
 from wwwserve.market.provider import Provider
@@ -181,11 +183,16 @@ def draw_request(w: SimTables, g: int, request: SimRequest, now: float) -> None:
     request.prompt_tokens = min(max(prompt, 1), max(longest_prompt - longest, 1))
     request.output_tokens = min(max(output, 1), longest)
     request.forecast_tokens = request.max_tokens = longest
-    if setting.length_predictor == 0:
-        request.forecast_tokens = forecast_output(forecaster(w, g), kind.tier, longest)
+    request.workload = driver.kind
+    if kind.sends_max_tokens == 0:  # only the context limits it
+        request.max_tokens = max(longest_prompt - request.prompt_tokens, longest)
+    if setting.length_classes > 0:
+        request.forecast_tokens = answer_lengths.expect(classes_of(w, g, request), request.max_tokens)
+    elif setting.length_predictor == 0:
+        request.forecast_tokens = forecast_output(forecaster(w, g), kind.tier, request.max_tokens)
     elif setting.length_forecast_sigma >= 0.0:
         forecast = int(request.output_tokens * lognormal(w, g, setting.length_forecast_sigma))
-        request.forecast_tokens = min(max(forecast, 1), longest)
+        request.forecast_tokens = min(max(forecast, 1), request.max_tokens)
     if kind.turns > 0.0 and spec.trace_count == 0:
         plan_next_turn(w, g, request, now)
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from wwwserve.envs.demand.workload import set_wake
-from wwwserve.envs.sim import events, front_door
+from wwwserve.envs.sim import estimator, events, front_door
 from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.reward import write_rewards
 from wwwserve.envs.sim.state import SimTables
@@ -42,5 +42,6 @@ def _run_ticks(world: SimTables, network: int) -> None:
             if world.node[index].queued > 0:
                 run_engine(world, index, end_s)
             set_wake(world, index)
+        estimator.survey(world, network, end_s)
         front_door.tick(world, network, end_s)
     net.step += 1

@@ -1,7 +1,9 @@
 """Outcomes of users' requests: answered, missed or failed. Each request is counted once and has one row in the log."""
 
 from wwwserve.envs.demand.workload import forecaster
+from wwwserve.envs.sim.estimator import classes_of
 from wwwserve.envs.sim.state import SimRequest, SimTables
+from wwwserve.market import answer_lengths
 from wwwserve.market.action import TIERS
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.forecast import record_answer
@@ -42,7 +44,7 @@ def _drop_due(w, g, r):
 
 
 @jit
-def open_request(w, g, r, now):
+def open_request(w: SimTables, g: int, r: int, now: float) -> None:
     """Open an own request of provider g: set its deadline and add its row to the log."""
     net = w.net[w.node[g].network]
     request = w.request[r]
@@ -60,6 +62,8 @@ def open_request(w, g, r, now):
         request.log_row = w.node[g].network * log + net.logged
         net.logged += 1
         _write_row(w.log[request.log_row], w.node[g].network, g - w.node[g].first, request, slo_s)
+        w.log[request.log_row].max_tokens = request.max_tokens if w.kind[request.workload].sends_max_tokens == 1 else 0
+        w.log[request.log_row].application = 1 + request.workload
 
 
 @jit
@@ -114,7 +118,7 @@ def as_asked(request):
 
 
 @jit
-def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
+def complete_request(w: SimTables, r: int, executor: int, answered_s: float, first_token_s: float, is_right: bool = True) -> None:
     """Record the answer to a user's request; further answers are ignored. A wrong one counts as a failure."""
     request = w.request[r]
     if request.answered == 1:
@@ -122,6 +126,8 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
     request.answered = 1
     g = request.origin - request.moved
     record_answer(forecaster(w, g), request.tier, request.output_tokens, request.max_tokens)
+    if w.setting[0].length_classes > 0:
+        answer_lengths.record_answer(classes_of(w, g, request), request.output_tokens, request.max_tokens)
     latency = answered_s - request.arrival_s
     if request.missed == 0:
         _drop_due(w, g, r)

@@ -2,7 +2,7 @@
 
 from wwwserve.envs.demand.wave import draw_wave
 from wwwserve.envs.demand.workload import next_arrival_s, set_wake, switch_burst
-from wwwserve.envs.sim import fleets
+from wwwserve.envs.sim import estimator, fleets
 from wwwserve.envs.sim.balancers import assign_pools
 from wwwserve.envs.sim.constants import OF_CAPACITY, OF_GOODPUT
 from wwwserve.envs.sim.front_door import open_front_door
@@ -259,7 +259,7 @@ def _open_slots(w, n):
 
 
 @jit
-def reset_network(w, n):
+def reset_network(w: SimTables, n: int) -> None:
     """Start the next episode of network n with a new random key."""
     setting = w.setting[0]
     net = w.net[n]
@@ -268,6 +268,7 @@ def reset_network(w, n):
     net.key = (high << 32) | low | 1
     net.episode += 1
     _open_slots(w, n)
+    estimator.reset(w, n)
     choices = setting.providers - setting.min_providers + 1
     net.present = setting.min_providers + min(int(uniform(net.key, EPISODE, 0) * choices), choices - 1)
     draw_wave(w, net)

@@ -12,6 +12,7 @@ import numpy as np
 
 from wwwserve.envs.sim.constants import SEGMENTS
 from wwwserve.market.action import TIERS
+from wwwserve.market.answer_lengths import AnswerLengths
 from wwwserve.market.autoscaler.state import DEMAND, FleetDemand
 from wwwserve.market.duel import DUEL
 from wwwserve.market.engine_model import ENGINE
@@ -47,6 +48,7 @@ class SimConfig(Limits):
     length_forecast_sigma: float  # sigma of the length predictor's log error; < 0: the forecast is max_tokens
     engine_jitter: float  # engine coefficients vary by +- this share an episode
     length_predictor: int  # 0: forecasts come from recent answers
+    length_classes: int  # rows of a provider in the table `answers`; 0 = forecasts are not a node's
     slo_met: float
     slo_missed: float
     credit: float
@@ -152,6 +154,7 @@ class WorkloadRow:
     table: int
     slo_s: float
     max_tokens: int
+    sends_max_tokens: int
     tier: int
     weight: float
     ttft_s: float  # 0 = no such objective
@@ -277,6 +280,7 @@ class SimRequest(Request):
     answered: Int8
     missed: Int8  # already counted as a miss
     buyer: Int8  # 1: of a paying user
+    workload: Int32  # index into the kinds of demand
     bill_micro: int  # for an answer in time, under a payment rule
 
 
@@ -305,6 +309,8 @@ class Outcome:
     price: float  # credits paid to the seller
     buyer: int  # 1: of a paying user, who has left if there is no executor, and was turned away if there is only no seller
     value: float  # credits that the seller's answer is worth to that user; without a seller, the most that any is worth
+    max_tokens: int  # that its client states; 0 = none
+    application: int  # its workload, counted from 1
 
 
 REQUEST_LOG = dtype_of(Outcome)
@@ -360,6 +366,7 @@ class SimTables(Tables, Protocol):
     wave: Sequence[float]
     choice: Sequence[int]
     log: Sequence[Outcome]
+    answers: Sequence[AnswerLengths]
     fleet: Sequence[FleetDemand]
     empty_fleet: Sequence[FleetDemand]
     reward_terms: Sequence[RewardTerms]
@@ -389,6 +396,7 @@ STATE = {
     "duel": DUEL,
     "session": dtype_of(Session),
     "log": REQUEST_LOG,
+    "answers": dtype_of(AnswerLengths),
 }
 """Tables that change, by name; with `wake` they form a saved state. The module docstring defines the order of their rows."""
 
@@ -414,6 +422,7 @@ def allocate(
     log: int,
     sessions: int = 1,
     compiled: bool = COMPILED,
+    length_classes: int = 0,
 ) -> World:
     """Make an empty world around its static tables."""
     everyone = networks * providers
@@ -432,6 +441,7 @@ def allocate(
         "duel": networks * duels,
         "session": networks * sessions,
         "log": max(networks * log, 1),
+        "answers": max(everyone * length_classes, 1),
     }
     sparse = ("request", "event") if compiled else ()
     tables = {

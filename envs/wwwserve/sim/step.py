@@ -3,7 +3,7 @@
 from typing import Any
 
 from wwwserve.envs.demand.workload import set_wake
-from wwwserve.envs.sim import events, front_door
+from wwwserve.envs.sim import estimator, events, front_door
 from wwwserve.envs.sim.events import CARELESS_LEVELS as CARELESS_LEVELS  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.fleet_step import step_fleet
@@ -59,6 +59,7 @@ def run_ticks(world: SimTables, network: int) -> None:
             if setting.dispatch == MARKET_DISPATCH and protocol.review_queue(world, index, end_s):
                 run_engine(world, index, end_s)
             set_wake(world, index)
+        estimator.survey(world, network, end_s)
     net.step += 1
 
 

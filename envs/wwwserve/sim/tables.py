@@ -27,6 +27,7 @@ from wwwserve.envs.sim.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, S
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.admission import admission_mode
+from wwwserve.market.answer_lengths import PROMPT_CLASSES
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.jit import COMPILED, allocate_records, copy_into, to_array
 from wwwserve.market.market_config import DISPATCHES, MICRO, TERMS, MarketConfig, to_record
@@ -103,6 +104,7 @@ def _for_rules(values: np.ndarray, compiled: bool) -> Any:
 def _kind_row(kind: WorkloadClass, table: int) -> dict[str, Any]:
     row = {"table": table, "slo_s": kind.slo_s, "max_tokens": kind.max_tokens, "tier": TIER_NAMES.index(kind.service_tier)}
     row |= {"weight": kind.weight, "ttft_s": kind.ttft_s or 0.0, "tpot_s": kind.tpot_s or 0.0}
+    row["sends_max_tokens"] = int(kind.sends_max_tokens)
     return dict.fromkeys(WORKLOAD_CLASS.names or (), 0) | row | (asdict(kind.sessions) if kind.sessions else {})
 
 
@@ -258,6 +260,7 @@ def _setting(
         "arrivals_until_s": float(scenario.arrivals_until_s),
         "length_forecast_sigma": -1.0 if scenario.length_forecast_sigma is None else float(scenario.length_forecast_sigma),
         "length_predictor": int(not terms.elastic if scenario.length_predictor is None else scenario.length_predictor),
+        "length_classes": length_classes(scenario),
         "latency": latency_weight(scenario, terms),
         **_wave_values(scenario),
         **_front_door_values(front_door_of(scenario, dispatch)),
@@ -342,6 +345,11 @@ def table_sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, Eng
     return {"requests": requests, "events": 2 * requests + duels + sessions, "duels": duels, "sessions": sessions + 1}
 
 
+def length_classes(scenario: Scenario) -> int:
+    """Count the rows that sim/estimator.py needs for a provider."""
+    return len(TIER_NAMES) + len(scenario.workloads) * (1 + PROMPT_CLASSES) if scenario.size_estimator else 0
+
+
 def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
     """Estimate the resident memory of one network; reading its record makes two copies."""
     sizes, providers = table_sizes(scenario, terms, profiles), scenario.population
@@ -353,7 +361,7 @@ def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, E
         "event": sizes["events"],
         "duel": sizes["duels"],
     }
-    rows |= {"reputation": providers**2, "session": sizes["sessions"]}
+    rows |= {"reputation": providers**2, "session": sizes["sessions"], "answers": providers * length_classes(scenario)}
     rows["log"] = 3 * round(mean_requests(scenario, profiles)) if record else 0
     return sum(rows.get(name, providers) * dtype.itemsize for name, dtype in STATE.items())
 

@@ -110,9 +110,15 @@ def _is_held(node: Provider, limits: Limits, now: float) -> bool:
 
 
 @jit
-def keep_after_start(node: Provider, limits: Limits, now: float) -> None:
+def hold(node: Provider, until_s: float) -> None:
+    """Keep the policy from releasing an engine. This starts none."""
     if node.on_demand == 0:
-        node.keep_until_s = max(node.keep_until_s, now + min(limits.all_on_s, KEEP_S))
+        node.keep_until_s = max(node.keep_until_s, until_s)
+
+
+@jit
+def keep_after_start(node: Provider, limits: Limits, now: float) -> None:
+    hold(node, now + min(limits.all_on_s, KEEP_S))
 
 
 @jit

@@ -1,0 +1,91 @@
+"""How a node forecasts the length of an answer: by running means for its tier, its application, and the size of its prompt.
+
+Each mean refines the coarser one as it gains answers. Short answers end first, so the running ones count while they outweigh
+those that have ended.
+"""
+
+from wwwserve.market.forecast import REMEMBERED
+from wwwserve.market.jit import jit
+from wwwserve.market.provider import INITIAL_OUTPUT_TOKENS
+
+PROMPT_CLASSES = 12
+SURVEY_S = 5.0
+"""Time between two counts of the running answers."""
+_SHORT_PROMPT = 64
+_TRUSTED = 8
+"""Answers from which a mean replaces the coarser one."""
+_OUTGROWN = 4
+"""Multiple of their mean that running answers can average before it is in doubt: long answers run for longer."""
+
+
+class AnswerLengths:
+    """The answers to one class of requests, in tokens of a sequence."""
+
+    count: int  # that have ended
+    mean: float
+    running: int  # at the latest survey, of those that may exceed their forecast
+    running_tokens: float  # that these had then
+
+
+Classes = tuple[AnswerLengths, AnswerLengths, AnswerLengths]
+"""Those of a request: its tier, its application, and that application's prompts of its size."""
+
+
+@jit
+def prompt_class(tokens: int) -> int:
+    """One for each doubling."""
+    size = 0
+    while size < PROMPT_CLASSES - 1 and tokens >= _SHORT_PROMPT << size:
+        size += 1
+    return size
+
+
+@jit
+def _evidence(lengths: AnswerLengths) -> int:
+    """The ended answers that count against the running ones."""
+    return min(lengths.count, REMEMBERED + _OUTGROWN * lengths.running)
+
+
+@jit
+def is_unknown(lengths: AnswerLengths) -> bool:
+    """Whether most of the tokens that the class has shown belong to answers that still run."""
+    return lengths.running_tokens > _evidence(lengths) * lengths.mean
+
+
+@jit
+def _refine(lengths: AnswerLengths, coarser: float, trusted: int) -> float:
+    mean = coarser + min(lengths.count / trusted, 1.0) * (lengths.mean - coarser)
+    if not is_unknown(lengths):
+        return mean
+    eventual = max(2.0 * lengths.running_tokens / lengths.running, mean, coarser)  # on average, a running answer is half done
+    return mean + (eventual - mean) * lengths.running / (lengths.running + max(_evidence(lengths), trusted))
+
+
+@jit
+def expect(classes: Classes, limit: int) -> int:
+    """Forecast the tokens of an answer; a `limit` of 0 is none."""
+    tier, application, size = classes
+    mean = _refine(size, _refine(application, _refine(tier, INITIAL_OUTPUT_TOKENS, 1), _TRUSTED), _TRUSTED)
+    tokens = max(int(mean + 0.5), 1)
+    return min(tokens, limit) if limit > 0 else tokens
+
+
+@jit
+def record_running(classes: Classes, tokens: float) -> None:
+    for lengths in classes:
+        lengths.running += 1
+        lengths.running_tokens += tokens
+
+
+@jit
+def record_answer(classes: Classes, tokens: int, limit: int) -> None:
+    """Move the means by the error of the capped forecast, so that a low limit does not count twice."""
+    expected = INITIAL_OUTPUT_TOKENS
+    for lengths in classes:
+        if lengths.count > 0:
+            expected = lengths.mean
+        if 0 < limit <= min(tokens, expected):  # it says nothing about longer answers
+            continue
+        lengths.count += 1
+        weight = max(2.0 / (lengths.count + 1), 1.0 / (REMEMBERED + lengths.running))  # the first to end are the least typical
+        lengths.mean += weight * (tokens - (min(lengths.mean, limit) if limit > 0 else lengths.mean))
