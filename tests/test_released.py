@@ -561,6 +561,38 @@ def test_members_start_without_the_keeper_and_each_voucher_is_paid_once(release)
         assert eventually(served_by, hidden, "a100_qwen3_32b") == "0c9e8633"
 
 
+@data_of("0.12.0")
+@pytest.mark.slow
+def test_resume_auto_continues_a_quote_search_and_logs_each_generation_once(release):
+    metrics = Path("runs/auto/821caece606f/metrics.csv")
+    before = list(csv.DictReader(metrics.read_text().splitlines()))
+    run_training(
+        "resume=auto env=job.yaml name=kept curve_seeds=0 agents.networks=8 agents.minibatch=128 agents.hidden=[16] "
+        "agents.steps=5760 agents.activation=relu agents.target_kl=0.05 agents.peer_weight=0.6 quote_search.pairs=6"
+    )
+    after = list(csv.DictReader(metrics.read_text().splitlines()))
+    assert all(old.items() <= new.items() for old, new in zip(before, after, strict=False))
+    assert [int(row["agent_steps"]) for row in after if row["train/reward_mean"]] == list(range(384, 5761, 384))
+    assert [int(row["agent_steps"]) for row in after if row["quote/reward_mean"]] == list(range(6120, 11521, 360))
+
+
+@data_of("0.12.0")
+def test_members_with_learned_quotes_trade_again_and_damaged_books_stay_unchanged(release):
+    shutil.rmtree("plain")
+    Path("mended").rename("plain")
+    damaged = Path("plain/books-damaged-whybq_bd")
+    before = {file: file.read_bytes() for file in damaged.iterdir()}
+    with node("--config=router.yaml"), node("--config=learner.yaml") as learner:
+        debts = owed(live_bridge("ledger", "settle", "--data-dir=router"))
+        assert debts == {"router": 0.83704, "learner": -1.080501, "plain": 0.243461}
+        assert get(f"{learner}/status")["policy_version"]["checksum"] == "886e4a819323"
+        live_bridge("pause", "--data-dir=learner")
+        assert eventually(served_by, learner) == "3dda806c"
+        with node("--config=plain.yaml") as plain:
+            assert eventually(lambda: damaged.name in json.dumps(get(f"{plain}/status")))
+    assert {file: file.read_bytes() for file in damaged.iterdir()} == before
+
+
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
     env = pettingzoo.make("parallel", "wwwserve/market-v1")
     # steps, return, attained, missed; None continues with the second episode of seed 1

@@ -167,3 +167,16 @@
     members leave --data-dir=leaver: [it owes hidden (ea18186e) 13.2]
     replay heir/event_log.jsonl: ["2860 events, the same commands"]
     replay leaver/event_log.jsonl --policy=ppo_provider_v4: [1807 events, 29 policy queries]
+0.12.0:
+  commands:
+    ledger audit router: &audit_12 ["41 entries, 3 accounts, 150060.000000", head 13027ff2]
+    ledger audit learner: *audit_12
+    replay router/event_log.jsonl --policy=ppo_router: ["725 events, the same commands, 11 policy queries"]
+    replay learner/event_log.jsonl --policy=./kept: ["654 events, the same commands, 10 policy queries"]
+  statements:
+    router: {sold: 12, bought: 0, earned: 0.83704, spent: 0}
+    learner: {sold: 0, bought: 12, earned: 0, spent: 1.080501}
+    plain: &statement_12 {sold: 3, bought: 3, earned: 0.255781, spent: 0.01232}
+    mended: *statement_12
+  logits: {kept: [106, 1445.031, -27118.245]}
+  quotes: {kept: 1.5584}

@@ -19,9 +19,10 @@ RELEASES = {
     "0.9.0": "e63a4f7",
     "0.10.0": "d4c3fc5",
     "0.11.0": "5c0e631",
+    "0.12.0": "8137dba",
 }
 LAST_RELEASE = list(RELEASES)[-1]
-KEPT_FOR_FILES = ("0.10.0",)
+KEPT_FOR_FILES = ("0.10.0", "0.11.0")
 """Earlier releases that also read the generated files, when the last one is compared."""
 
 

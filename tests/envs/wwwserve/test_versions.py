@@ -59,10 +59,16 @@ class Episode:
     episode: int = 0
     is_second: bool = False  # reached by a reset without a seed
     policy: str | tuple[int, ...] | None = None  # a name, constant levels, or None for random ones
+    others: dict[int, str] = field(default_factory=dict)  # the policies of single providers
 
     def actions(self, env):
         if isinstance(self.policy, str):
-            yield from wwwserve.play(self.policy, env, seed=self.seed, episode=self.episode)
+            policy = self.policy
+            if self.others:
+                others = {provider: wwwserve.load(name, seed=self.seed) for provider, name in self.others.items()}
+                default = wwwserve.load(policy, seed=self.seed)
+                policy = wwwserve.mix_policies(default, overrides=others, providers=len(env.possible_agents))
+            yield from wwwserve.play(policy, env, seed=self.seed, episode=self.episode)
             return
         random = np.random.default_rng(0)
         env.reset(seed=self.seed, options={"episode": self.episode})
@@ -281,6 +287,29 @@ def test_make_or_buy_and_the_tuned_rules_are_as_in_0_11_0(file, overrides, seed,
         archive.extractall(filter="data")
     arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
+
+
+ADVISED_LIMITS = MAKE_OR_BUY | {"env.limits.reserve": "fallback"}
+DIGESTS_OF_0_12_0 = [
+    ("waves.yaml", {}, 0, "ppo_router", {}, "fee8e8f412a498b5", [4085.23, 2113.81, 26599.98]),
+    ("waves.yaml", ADVISED_LIMITS, 1, "ppo_router", {}, "9d66d1cdb044fed0", [2212.17, 1151.25, 25024.1]),
+    ("waves.yaml", {}, 2, "ppo_router:4-1-4-2", {}, "047ac49387665195", [1109.33, 581.28, 25530.35]),
+    ("waves.yaml", {}, 3, "ppo_router", {0: "./kept", 1: "constant:4-1-4-2"}, "f3d630a095d6db8d", [3272.5, 1774.04, 28193.72]),
+    ("waves.yaml", {}, 4, "./kept", {}, "14067057adf3906d", [1439.27, 592.32, 25177.85]),
+    ("kept/card.yaml", {}, 5, "./kept", {}, "94ccfd52dcf68e05", [-179.95, -95.11, 629.49]),
+    ("job.yaml", {}, 6, "./kept", {}, "6916ae8370a7a352", [-59.18, -26.85, 600.91]),
+]
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "others", "digest", "sums"), DIGESTS_OF_0_12_0)
+@pytest.mark.long
+def test_learned_quotes_are_as_in_0_12_0(file, overrides, seed, policy, others, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/8137dba/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
+    episode = Episode(arguments=arguments, seed=seed, policy=policy, others=others)
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:

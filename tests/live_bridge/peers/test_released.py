@@ -135,7 +135,10 @@ async def assert_sale(nodes, engine, buyer, seller, price):
 @pytest.mark.parametrize("keeper", ["today", "released"])
 @pytest.mark.parametrize(
     "command",
-    [*(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0")), LAST_RELEASE],
+    [
+        *(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0")),
+        LAST_RELEASE,
+    ],
     indirect=True,
 )
 async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_open_market(tmp_path, command, keeper):
@@ -149,11 +152,11 @@ async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_ope
         assert "2 accounts" in audit, "the member's version accepts the keeper's ledger"
 
 
-@pytest.mark.parametrize("command", ["0.11.0"], indirect=True)
-async def test_a_release_without_learned_quotes_trades_with_a_node_that_has_one(tmp_path, command):
+@pytest.mark.parametrize(("command", "policy"), [("0.11.0", NEVER), ("0.12.0", "ppo_router")], indirect=["command"])
+async def test_a_release_with_or_without_a_learned_quote_trades_with_a_node_that_has_one(tmp_path, command, policy):
     async with invite_only(tmp_path) as network, Engine(model="new") as new, Engine(model="old") as old:
         await network.add(COMMAND, new, output_price=100, is_public=True, policy="ppo_router")
-        await network.add(command, old, output_price=300)
+        await network.add(command, old, output_price=300, policy=policy)
         await assert_sale(network, old, buyer=0, seller=1, price=40 * 10 + 5 * 300)
         await assert_sale(network, new, buyer=1, seller=0, price=40 * 10 + 5 * 100)
 
