@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from live_bridge.former_names import former_arguments
 from live_bridge.observability.day import DayHistory, Money, Totals
 from live_bridge.observability.faults import Faults, NetworkProblems
+from live_bridge.observability.forecasts import Forecasts
 from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.observability.outlook import TradeOutlook
@@ -234,6 +235,7 @@ class NodeStatus:
         self.alone_reason = ""
         """Why the node will not trade again unless its operator acts, as after its removal from a network."""
         self.policy_watch = PolicyWatch(metrics, history.event)
+        self.forecasts = Forecasts(runner.clock.now)
         self._history = history
         self._name = name
         self._market_setting = shlex.quote(f"market={Path(market).name}") if market else ""  # for a node that joins by URL
@@ -354,7 +356,12 @@ class NodeStatus:
         view = self._runner.view
         peers = {name: len(view.peers_with_status(status)) for status, name in STATUS.items()}
         mine = self._runner.view.balance()
-        return GaugeValues(view.own_requests(), view.waiting(), mine.free_micro, mine.stake_micro, peers, self._engines())
+        return GaugeValues(view.own_requests(), view.waiting(), mine.free_micro, mine.stake_micro, peers, self._fleet())
+
+    def _fleet(self) -> dict[str, Any]:
+        """Return the engines' report, with the forecasts of sizes before those of their speeds."""
+        report = self._engines()
+        return report | {"forecasts": [*self.forecasts.report(), *report.get("forecasts", ())]}
 
     def totals(self) -> dict[str, int]:
         """Return the requests since the start of the node."""
@@ -401,7 +408,7 @@ class NodeStatus:
             "alone_reason": self.alone_reason,
             "problems": self.problems.report(),
             "reward": self._reward(),
-            **self._engines(),
+            **self._fleet(),
         }
 
     def state(self) -> dict[str, Any]:
