@@ -24,6 +24,7 @@ import orjson
 from benchmarks.gateway import servers
 from benchmarks.live import engines
 from live_bridge.http.client import HttpClient
+from live_bridge.tools.clients import length_fields
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source
@@ -38,7 +39,7 @@ METRICS = {"attainment": "SLO attainment", "latency_s": "mean latency, s", "p95_
 
 
 class Users(NamedTuple):
-    """Poisson arrivals of conversations; lengths vary by +-50 %."""
+    """Poisson arrivals of conversations; lengths vary by +-50 %. Their limit is twice the mean answer."""
 
     per_s: float
     prompt_tokens: int
@@ -102,7 +103,7 @@ async def play(
     async def converse(users: Users, start_s: float, prompt: float, output: float) -> None:
         await asyncio.sleep(start_s)
         messages, tokens = [say("user", int(prompt * users.prompt_tokens))], int(output * users.output_tokens)
-        body = {"model": "m", "messages": messages, "max_tokens": tokens, "ignore_eos": True, "stream": users.stream}
+        body = {"model": "m", "messages": messages, "stream": users.stream} | length_fields(tokens, 2 * users.output_tokens)
         for turn in range(users.turns):
             await asyncio.sleep(1.0 if turn else 0.0)
             times_s = await _ask(http, url, body | ({"service_tier": users.tier} if users.tier else {}))

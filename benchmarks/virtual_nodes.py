@@ -28,12 +28,12 @@ class Run(NamedTuple):
     cpu_s: float  # of nodes, engines and clients, from the first request to the horizon
 
 
-def play(config: "ClusterConfig", episode: "Episode", policy: str) -> Run:
+def play(config: "ClusterConfig", episode: "Episode", policy: str, *, streams: bool = False) -> Run:
     from benchmarks.measure import child
 
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "run.pickle")
-        file.write_bytes(pickle.dumps((config, episode, policy)))
+        file.write_bytes(pickle.dumps((config, episode, policy, streams)))
         child([sys.executable, "-m", "benchmarks.virtual_nodes", str(file)], OMP_NUM_THREADS="1")
         return Run(*pickle.loads(file.read_bytes()))  # noqa: S301 - written by the child
 
@@ -74,7 +74,10 @@ def _patch(loop: _Loop) -> None:
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
 
 
-async def _play(config: "ClusterConfig", episode: "Episode", policy: str, folder: Path) -> Run:
+async def _play(
+    config: "ClusterConfig", episode: "Episode", policy: str, folder: Path, *, ordinary: bool = False, streams: bool = False
+) -> Run:
+    """Unless clients are `ordinary`, they send `load_generator.body_of`, which a study may replace."""
     from live_bridge.clock import Clock
     from live_bridge.config import node_settings
     from live_bridge.http.client import HttpClient
@@ -83,6 +86,7 @@ async def _play(config: "ClusterConfig", episode: "Episode", policy: str, folder
     from live_bridge.tools.compare_simulator import run_result, targets_of
     from live_bridge.tools.load_generator import LoadGenerator
     from live_bridge.tools.local_cluster import LocalCluster, states_of, wealth_of
+    from live_bridge.tools.real_engines import choose_clients
 
     members = write_node_configs(
         config._replace(overrides={"limits.max_waiting": None} | config.overrides), episode, policy, folder
@@ -100,6 +104,7 @@ async def _play(config: "ClusterConfig", episode: "Episode", policy: str, folder
     async with HttpClient() as client:
         await LocalCluster(client, ready_s=config.ready_s, stop_s=0.0).until_acquainted(urls)
         targets = await targets_of(client, urls, episode.places)
+        clients = (await choose_clients(client, members, episode))[0] if ordinary else None
         clock = Clock(config.time_scale)
         await clock.sleep(episode.decision_interval_s - clock.phase_s(episode.decision_interval_s))
         before = await states_of(client, urls)
@@ -107,7 +112,8 @@ async def _play(config: "ClusterConfig", episode: "Episode", policy: str, folder
         gc.set_threshold(20_000, 20, 20)
         clock = Clock(config.time_scale)
         began_s = time.process_time()
-        outcomes = await LoadGenerator(targets, client, clock, stream=False).play(episode.demand, episode.horizon_s)
+        load = LoadGenerator(targets, client, clock, stream=streams, clients=clients)
+        outcomes = await load.play(episode.demand, episode.horizon_s)
         await clock.sleep(episode.horizon_s - clock.now())
         cpu_s = time.process_time() - began_s
         result = run_result(episode, outcomes, before, await states_of(client, urls), await wealth_of(client, urls[0]))
@@ -119,7 +125,7 @@ if __name__ == "__main__":
     loop = _Loop()
     _patch(loop)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    config, episode, policy = pickle.loads(file.read_bytes())  # noqa: S301 - written by `play`
-    run = loop.run_until_complete(_play(config, episode, policy, file.parent))
+    config, episode, policy, *streams = pickle.loads(file.read_bytes())  # noqa: S301 - written by `play`
+    run = loop.run_until_complete(_play(config, episode, policy, file.parent, ordinary=True, streams=any(streams)))
     file.write_bytes(pickle.dumps(tuple(run)))
     os._exit(0)  # the nodes need not drain

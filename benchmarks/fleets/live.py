@@ -20,6 +20,7 @@ from benchmarks.fleets.report import live_table
 from benchmarks.gateway import servers
 from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
 from live_bridge.config import TARGET_POLICY, load_profile
+from live_bridge.tools.clients import CHAT, api_key_of, length_fields
 from live_bridge.tools.local_cluster import reserve_ports
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation import metrics
@@ -46,7 +47,7 @@ def _without_chance(name: str, env: Scenario) -> Scenario:
     for group in env.providers:
         start_s = statistics.fmean(group.start_s or [load_profile(group.profiles[0]).start_s])
         groups.append(replace(group, profiles=group.profiles[:1], start_s=(start_s, start_s)))
-    return replace(env, providers=groups, engine_jitter=0.0, min_providers=None)
+    return replace(env, providers=groups, engine_jitter=0.0, min_providers=None).with_node_forecasts()
 
 
 def _settings(env: Scenario, policy: str, time_scale: float, folder: Path) -> dict[str, Any]:
@@ -57,7 +58,7 @@ def _settings(env: Scenario, policy: str, time_scale: float, folder: Path) -> di
         profile = group.profiles[0]
         cost = load_profile(profile).cost_per_hour if group.cost_per_hour is None else group.cost_per_hour
         for port in reserve_ports(group.count):
-            command = [*delay, *routing.fake_engine(profile, str(port)), f"--time-scale={time_scale}", "--answer-tokens=1"]
+            command = [*delay, *routing.fake_engine(profile, str(port)), f"--time-scale={time_scale}"]
             engines.append(
                 {"url": f"http://127.0.0.1:{port}", "launch_command": command, "profile": profile, "cost_per_hour": cost}
             )
@@ -72,16 +73,16 @@ async def _status(http: aiohttp.ClientSession, url: str) -> Any:
 
 
 async def _replay(url: str, env: Scenario, requests: np.ndarray, time_scale: float) -> dict[str, float]:
-    """Send the requests of the simulator. `min_tokens` sets the length of an answer, which the node does not read."""
-    limits = {kind.service_tier: kind.max_tokens for kind in env.workloads.values()}
+    """Send the requests of the simulator, as ordinary clients would."""
     attained = np.zeros(len(requests), bool)
 
     async def ask(index: int) -> None:
         row, sent_s = requests[index], time.monotonic()
-        tier = TIER_NAMES[row["tier"]]
-        body = {"prompt": f"{index:7} " + "the " * max(row["prompt_tokens"] - 2, 0), "service_tier": tier, "model": "m"}
-        body |= {"min_tokens": int(row["output_tokens"]), "max_tokens": limits[tier]}
-        async with http.post(f"{url}/v1/completions", json=body) as response:
+        text = f"{index:7} " + "the " * max(row["prompt_tokens"] - 2, 0)
+        body = {"messages": [{"role": "user", "content": text}], "service_tier": TIER_NAMES[row["tier"]], "model": "m"}
+        body |= length_fields(int(row["output_tokens"]), int(row["max_tokens"]))
+        headers = {"Authorization": f"Bearer {api_key_of(row['application'])}"}
+        async with http.post(url + CHAT, json=body, headers=headers) as response:
             await response.read()
             attained[index] = response.ok and (time.monotonic() - sent_s) * time_scale <= row["slo_s"]
 

@@ -18,9 +18,10 @@ from benchmarks.live.engines import ENVIRONMENT, INTERPRETER, NAMED, ON_CORE
 from benchmarks.plan import logs
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
+from live_bridge.tools.clients import OrdinaryClients
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.local_cluster import reserve_ports
-from live_bridge.tools.scenario import RequestSpec
+from live_bridge.tools.scenario import ClientSpec, RequestSpec, with_details
 from wwwserve.envs.demand import traces
 from wwwserve.market.action import TIER_NAMES
 
@@ -55,8 +56,9 @@ def _demand(span_s: float, peak: float, length_share: float, slo_s: float) -> li
     times = times[rng.random(len(times)) < np.interp(times, np.linspace(0.0, span_s, len(_CURVE)), _CURVE)]
     lengths = np.ceil(length_share * rng.choice(traces.load("azure-conversation")[:, 1:], len(times))).astype(int).tolist()
     tier = TIER_NAMES.index(_TIER)
+    client = ClientSpec(application=1, max_tokens=max(output for _, output in lengths))
     return [
-        RequestSpec(time, 0, prompt, output, output, slo_s, tier)
+        with_details(RequestSpec(time, 0, prompt, output, output, slo_s, tier), client)
         for time, (prompt, output) in zip(times.tolist(), lengths, strict=True)
     ]
 
@@ -89,7 +91,8 @@ async def _serve(settings: dict[str, Any], demand: list[RequestSpec]) -> dict[st
             if all(engine["state"] == "serving" for engine in before["engines"]):
                 break
     async with HttpClient() as client:
-        generator = LoadGenerator([Target(url, None)], client, Clock(settings.get("time_scale", 1)), stream=False)
+        clock = Clock(settings.get("time_scale", 1))
+        generator = LoadGenerator([Target(url, None)], client, clock, stream=False, clients=OrdinaryClients())
         latencies = np.array([result.latency_s for result in await generator.play(demand, np.inf)])
     after = _status(url)
     spent, always_on = (after["cost"][key] - before["cost"][key] for key in ("spent", "always_on"))

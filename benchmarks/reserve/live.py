@@ -14,7 +14,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import OPEN_POLICY
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
-from live_bridge.tools import cluster_config
+from live_bridge.tools import cluster_config, real_engines
 from live_bridge.tools.compare_simulator import run_result, targets_of
 from live_bridge.tools.load_generator import LoadGenerator
 from live_bridge.tools.local_cluster import LocalCluster, scratch_folder, state_of, states_of, wealth_of
@@ -34,9 +34,12 @@ async def play(config: cluster_config.ClusterConfig, episode: Episode, folder: P
         await cluster.until_acquainted(urls)
         print(f"dashboard: {victim.url}", flush=True)
         targets = await targets_of(client, urls)
+        clients, note = await real_engines.choose_clients(client, members, episode)
+        if note:
+            print(note, flush=True)
         before = await states_of(client, urls)
         clock = Clock(config.time_scale)
-        load = LoadGenerator(targets, client, clock, stream=config.streams)
+        load = LoadGenerator(targets, client, clock, stream=config.streams, clients=clients)
         playing = asyncio.create_task(load.play(episode.demand, episode.horizon_s))
 
         await clock.sleep(episode.horizon_s / 2.0)

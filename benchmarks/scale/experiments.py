@@ -15,8 +15,9 @@ from live_bridge.engine.periodic import CALM_S
 from live_bridge.errors import UserError
 from live_bridge.ledger.audit import audit_url
 from live_bridge.ledger.client import PREFIX
+from live_bridge.tools.clients import OrdinaryClients
 from live_bridge.tools.load_generator import LoadGenerator, Target
-from live_bridge.tools.scenario import FINISHED, RequestSpec, rows
+from live_bridge.tools.scenario import FINISHED, ClientSpec, RequestSpec, rows, with_details
 from wwwserve.agents.evaluation.metrics import measure
 from wwwserve.market.action import TIER_NAMES
 
@@ -138,7 +139,8 @@ class Experiments:
 
     def _users(self) -> LoadGenerator:
         """Answers come whole: the tokens of thousands of streams would need more cores than all else."""
-        return LoadGenerator([Target(node.url, None) for node in self._nodes], self._market.client, self._clock, stream=False)
+        targets = [Target(node.url, None) for node in self._nodes]
+        return LoadGenerator(targets, self._market.client, self._clock, stream=False, clients=OrdinaryClients())
 
     @asynccontextmanager
     async def _with_users(self) -> AsyncIterator[Figures]:
@@ -147,7 +149,8 @@ class Experiments:
         found: Figures = {}
         nodes, tier, is_over = len(self._nodes), TIER_NAMES.index("priority"), False
         slo_s, size = self._market.episode.places[0].slo_s[tier], (ASKED_TOKENS,) * 3
-        asks = (RequestSpec(k * ASK_EVERY_S / nodes, k % nodes, *size, slo_s, tier) for k in count())
+        client = ClientSpec(application=1, max_tokens=ASKED_TOKENS)
+        asks = (with_details(RequestSpec(k * ASK_EVERY_S / nodes, k % nodes, *size, slo_s, tier), client) for k in count())
         playing = asyncio.create_task(self._users().play(takewhile(lambda _: not is_over, asks), math.inf))
         await self._clock.sleep(LEAD_S)
         yield found

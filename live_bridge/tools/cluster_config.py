@@ -9,12 +9,13 @@ import json
 import sys
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import yaml
 
-from live_bridge.config import EngineSettings, defaults, load_profile, load_terms
+from live_bridge.config import EngineSettings, defaults, is_pool, load_profile, load_terms
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
@@ -250,15 +251,27 @@ def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> t
         words.append(f"market={market.name}")
     if "market.elastic" in given:
         is_elastic = bool(parse_value("market.elastic", given["market.elastic"]))
+    scenario = args.scenario or (ELASTIC_SCENARIO if is_elastic else SCENARIO)
     if training and not args.scenario and "env" not in given:
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
     else:
-        words.append(f"env={args.scenario or (ELASTIC_SCENARIO if is_elastic else SCENARIO)}")
+        words.append(f"env={scenario}")
+    env = trained.get("env", {})
+    with suppress(ConfigError):  # the simulator reports it
+        env = env or load("env", given.get("env") or scenario)[0]
+    words += _forecasts_of_nodes(env, given)
     if is_elastic and (load_terms(market.name).payment or (training and training.is_selfish)):
-        env = trained.get("env") or load("env", given.get("env") or args.scenario or ELASTIC_SCENARIO)[0]
         sets_reserve = "env" not in trained and (env.get("limits") or {}).get("reserve", FORMULA) != FORMULA
         words += _limits_of_serve(env, given, () if sets_reserve else policies)
     return words, trained, is_elastic
+
+
+def _forecasts_of_nodes(env: dict[str, Any], given: dict[str, str]) -> list[str]:
+    """Return the override that lets simulated providers forecast lengths as nodes do, unless the user has chosen a rule."""
+    key = "env.length_predictor"
+    has_predictor = parse_value(key, given[key]) if key in given else env.get("length_predictor")
+    is_chosen = "env.size_estimator" in given or env.get("size_estimator") is not None
+    return [] if has_predictor or is_chosen else ["env.size_estimator=true"]
 
 
 def _advised_reserve(policies: Sequence[str]) -> str | None:
@@ -407,6 +420,10 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"]} | values["engine"] | {"release": release}
         for key, value in (_limits_of(spec, episode) | stage.overrides).items():
             values = with_value(values, key, value)
+        if episode.has_unlimited_requests:  # peers refuse min_tokens without a limit
+            allowed = values.get("peers", {}).get("allowed_fields")
+            if isinstance(allowed, list) or (allowed is None and not is_pool(load_terms(str(terms)))):
+                values = with_value(values, "peers.allowed_fields", [*(allowed or ()), "min_tokens"])
         if history := getattr(spec, "history", None):
             (node_folder / "data").mkdir(mode=0o700, exist_ok=True)
             save_histories(node_folder / "data", {_settings_of(values["engine"]).label: history})

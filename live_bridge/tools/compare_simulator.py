@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from importlib import metadata
-from itertools import product
+from itertools import chain, product
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -74,6 +74,14 @@ class LiveRun(NamedTuple):
     punctuality: TimerLag
     begun_s: float  # s since 1970
     audit: Audit | None = None  # of an elastic market
+
+
+class NotedRun(LiveRun):
+    clients_note: str  # why the clients were not ordinary ones; otherwise empty
+
+
+def clients_note_of(*runs: LiveRun) -> str:
+    return next((run.clients_note for run in runs if isinstance(run, NotedRun) and run.clients_note), "")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -167,8 +175,9 @@ def conclude(
         console.print(report.ranking(episode, live))
     folder.mkdir(parents=True, exist_ok=True)
     flagged = _report_behaviour(observed or {}, folder, console)
-    if isinstance(episode.reward, FunctionReward):
-        console.print(episode.reward.note, markup=False)
+    reward_note = episode.reward.note if isinstance(episode.reward, FunctionReward) else ""
+    for note in filter(None, (reward_note, clients_note_of(*chain(*plays.values())))):
+        console.print(note, markup=False)
     for name, mine in plays.items():
         for line in report.failures(name, [result for play in mine for result in play.outcomes]):
             console.print(line, markup=False)
@@ -304,12 +313,13 @@ async def play(
             await cluster.until_acquainted(urls)
             await real_engines.check_contexts(client, urls, episode)
             targets = await targets_of(client, urls, episode.places)
+            clients, clients_note = await real_engines.choose_clients(client, members, episode)
             if episode.is_elastic:  # begin at a decision, as the simulator does
                 clock = Clock(stage.time_scale)
                 await clock.sleep(episode.decision_interval_s - clock.phase_s(episode.decision_interval_s))
             before = await states_of(client, urls)
             clock, begun_s = Clock(stage.time_scale), time.time()
-            load = LoadGenerator(targets, client, clock, on_done, stream=stage.streams)
+            load = LoadGenerator(targets, client, clock, on_done, stream=stage.streams, clients=clients)
             async with asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task((lag or NodeLag()).watch(client, urls, clock))
                 if observations:
@@ -326,7 +336,9 @@ async def play(
         result = run_result(episode, load.outcomes, before, after, wealth)
         if episode.has_sessions:
             result = result._replace(counters={**result.counters, **load.cache_counters})
-        return LiveRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit)
+        live = NotedRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit)
+        live.clients_note = clients_note
+        return live
 
 
 async def _audit(client: HttpClient, url: str) -> Audit:
@@ -404,6 +416,7 @@ def report_content(
         "horizon_s": episode.horizon_s,
         "requests": len(episode.demand),
         "demand": {name: [getattr(ask, name) for ask in episode.demand] for name in RequestSpec._fields},
+        "clients_note": clients_note_of(*chain(*plays.values())),
         "reward": episode.reward._asdict() | {"function": getattr(episode.reward, "function", None)},
         "verdict": "missed" if has_failed_audit or any(comparison.missed for comparison in found) else "within",
         "bounds": [bound._asdict() for bound in bounds_of(episode)],

@@ -17,7 +17,8 @@ import orjson
 from live_bridge.clock import Clock
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, Headers, HttpError
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, details_of, with_details
+from live_bridge.tools.clients import CHAT, COMPLETIONS, Chats, OrdinaryClients, api_key_of, length_fields
+from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, client_of, details_of, with_details
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 
@@ -59,6 +60,12 @@ class RequestResult(NamedTuple):
 
 
 SENT = RequestResult(UNFINISHED, math.inf, math.inf, -1, "", 0, 0.0, "")
+
+
+class _Post(NamedTuple):
+    path: str
+    headers: Headers
+    body: bytes
 
 
 class TimerLag(NamedTuple):
@@ -130,10 +137,14 @@ def body_of(
     """
     prompt = list(prompt_of(ask, number, {} if sessions is None else sessions))
     length = {"max_tokens": ask.output_tokens, "min_tokens": ask.output_tokens, "ignore_eos": True}
+    return _body(ask, model, {"prompt": prompt}, length, stream=stream)
+
+
+def _body(ask: RequestSpec, model: str | None, prompt: dict[str, Any], length: dict[str, Any], *, stream: bool) -> bytes:
     streamed = {"stream": True, "stream_options": {"include_usage": True}} if stream else {}
     named = {} if model is None else {"model": model}
     tier = {"service_tier": TIER_NAMES[ask.tier]}
-    return orjson.dumps(named | tier | {"prompt": prompt, "temperature": 1.0} | length | streamed)
+    return orjson.dumps(named | tier | prompt | {"temperature": 1.0} | length | streamed)
 
 
 class LoadGenerator:
@@ -143,6 +154,7 @@ class LoadGenerator:
     clock     market seconds
     on_done   called with each final result
     stream    False = answers come whole, so that the time to the first token is the latency
+    clients   None = each request states its true length and the simulator's forecast, as does one without an application
     """
 
     def __init__(
@@ -153,9 +165,11 @@ class LoadGenerator:
         on_done: Callable[[RequestResult], None] = lambda _: None,
         *,
         stream: bool = True,
+        clients: OrdinaryClients | None = None,
     ) -> None:
         self._targets, self._client, self._clock, self._on_done = targets, client, clock, on_done
         self._stream = stream
+        self._clients = clients
         self._delays_ms: list[float] = []
         self.outcomes: list[RequestResult] = []
         self.cache_counters = {name: [0] * len(targets) for name in ("queried_tokens", "hit_tokens")}
@@ -171,31 +185,45 @@ class LoadGenerator:
         zero_s = self._clock.now()
         salt = secrets.randbits(64)  # an engine may have cached the prompts of an earlier run
         sessions: dict[int, bytes] = {}
+        chats: Chats = {}
         probe = asyncio.create_task(self._probe())
         end_s = None if math.isinf(until_s) else self._clock.to_wall_seconds(until_s)
         try:
             async with asyncio.timeout(end_s), asyncio.TaskGroup() as users:
                 for number, ask in enumerate(asks):
-                    body = body_of(ask, self._targets[ask.provider].model, salt + number, stream=self._stream, sessions=sessions)
+                    post = self._post_of(ask, salt + number, sessions, chats)
                     await self._clock.sleep(zero_s + ask.arrival_s - self._clock.now())
                     self.outcomes.append(SENT)
-                    users.create_task(self._ask(number, ask, body, zero_s + ask.arrival_s))
+                    users.create_task(self._ask(number, ask, post, zero_s + ask.arrival_s))
         except TimeoutError:
             pass
         finally:
             probe.cancel()
         return self.outcomes
 
+    def _post_of(self, ask: RequestSpec, seed: int, sessions: dict[int, bytes], chats: Chats) -> _Post:
+        model, application = self._targets[ask.provider].model, client_of(ask).application
+        if not (self._clients and application):
+            headers = [*JSON, (b"x-expected-output-tokens", b"%d" % ask.forecast_tokens)]
+            return _Post(COMPLETIONS, headers, body_of(ask, model, seed, stream=self._stream, sessions=sessions))
+        limit = self._clients.limit_of(ask)
+        prompt: dict[str, Any]
+        if limit:
+            path, prompt = COMPLETIONS, {"prompt": list(prompt_of(ask, seed, sessions))}
+        else:
+            path, prompt = CHAT, {"messages": self._clients.messages_of(ask, seed, chats)}
+        headers = [*JSON, (b"authorization", f"Bearer {api_key_of(application)}".encode())]
+        return _Post(path, headers, _body(ask, model, prompt, length_fields(ask.output_tokens, limit), stream=self._stream))
+
     def _note(self, number: int, **values: Any) -> None:
         self.outcomes[number] = self.outcomes[number]._replace(**values)
 
-    async def _ask(self, number: int, ask: RequestSpec, body: bytes, due_s: float) -> None:
+    async def _ask(self, number: int, ask: RequestSpec, post: _Post, due_s: float) -> None:
         """Send a request and read the response; every error becomes a result."""
         self._note(number, late_s=self._clock.now() - due_s)
-        headers: Headers = [*JSON, (b"x-expected-output-tokens", b"%d" % ask.forecast_tokens)]
-        url = f"{self._targets[ask.provider].url}/v1/completions"
+        url = self._targets[ask.provider].url + post.path
         try:
-            with await self._client.request("POST", url, headers, body) as reply:
+            with await self._client.request("POST", url, post.headers, post.body) as reply:
                 executor = (reply.header(b"x-served-by") or b"").decode("latin-1")
                 self._note(number, http_status=reply.status, executor=executor)
                 why = await self._listen(number, ask, reply, due_s)
@@ -249,4 +277,4 @@ def repeated(asks: Sequence[RequestSpec], period_s: float) -> Iterator[RequestSp
     for turn in itertools.count() if asks else ():
         for ask in asks:
             later = ask._replace(arrival_s=ask.arrival_s + turn * period_s)
-            yield with_details(later, **details_of(ask)._asdict())
+            yield with_details(later, client_of(ask), **details_of(ask)._asdict())

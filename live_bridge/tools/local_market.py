@@ -121,7 +121,7 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
                 starting.cancel()
                 return 130
             await starting
-            show = await _open(config, episode, members, client)
+            show = await _open(config, episode, members, client, console)
             engines = " on paced vLLM" if config.engine == "paced" else ""
             console.print(f"{len(members)} nodes{engines}, policy {policy}, {config.time_scale:g}x real time; Ctrl-C ends it")
             console.print(f"dashboard: [bold]{members[0].url}/[/]   OpenAI API: {members[0].url}/v1", soft_wrap=True)
@@ -158,12 +158,17 @@ async def _first_of(task: asyncio.Task[Any], over: asyncio.Event, timeout_s: flo
     waiting.cancel()
 
 
-async def _open(config: ClusterConfig, episode: Episode, members: list[NodeProcess], client: HttpClient) -> MarketRun:
+async def _open(
+    config: ClusterConfig, episode: Episode, members: list[NodeProcess], client: HttpClient, console: Console
+) -> MarketRun:
     """Map node ids to providers, and start the load."""
     await real_engines.check_contexts(client, [member.url for member in members], episode)
     targets = await targets_of(client, [member.url for member in members], episode.places)
+    clients, note = await real_engines.choose_clients(client, members, episode)
+    if note:
+        console.print(note, markup=False, soft_wrap=True)
     first = await states_of(client, [member.url for member in members])
-    load = LoadGenerator(targets, client, Clock(config.time_scale), stream=config.streams)
+    load = LoadGenerator(targets, client, Clock(config.time_scale), stream=config.streams, clients=clients)
     return MarketRun(episode, members, load, [], {state.id: i for i, state in enumerate(first)}, [], first)
 
 

@@ -16,13 +16,21 @@ from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
+from live_bridge.redaction import without_secrets
 from live_bridge.tools import hardware
+from live_bridge.tools.calibration.probe import HttpProbe, ProbeError
+from live_bridge.tools.clients import ChatSize, OrdinaryClients, probe
 from live_bridge.tools.cluster_config import ClusterConfig, can_sleep, engine_of
-from live_bridge.tools.scenario import Episode
+from live_bridge.tools.local_cluster import NodeProcess
+from live_bridge.tools.scenario import Episode, client_of
 
 POLL_S = 0.2
 ATTEMPTS, RETRY_S = 3, 2.0
 """Of a start or a stop that fails."""
+EXACT_REQUESTS = (
+    "Clients tell the nodes each answer's length and the simulator's forecast, so the nodes' own forecasts are not tested"
+)
+EARLIER_RELEASE = f"{EXACT_REQUESTS}: an earlier release began this experiment."
 
 
 class Server:
@@ -147,7 +155,36 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
 async def check_contexts(client: HttpClient, urls: Sequence[str], episode: Episode) -> None:
     """Refuse demand that exceeds the context length of a node's engine."""
     for url in urls:
-        _check_context((await read_json(client, "GET", f"{url}/v1/models", b""))["data"][0].get("max_model_len"), episode)
+        _check_context(await _context_of(client, url), episode)
+
+
+async def _context_of(client: HttpClient, url: str) -> Any:
+    return (await read_json(client, "GET", f"{url}/v1/models", b""))["data"][0].get("max_model_len")
+
+
+async def choose_clients(
+    client: HttpClient, members: Sequence[NodeProcess], episode: Episode
+) -> tuple[OrdinaryClients | None, str]:
+    """Return ordinary clients if all engines can serve them, since any may execute a request; else None, and a note for the report.
+
+    Engines are asked directly, so that no node sees demand before its episode.
+    """
+    if episode.demand and not client_of(episode.demand[0]).application:
+        return None, EARLIER_RELEASE
+    contexts, sizes = [], []
+    for member in members:
+        contexts.append(await _context_of(client, member.url))
+        settings = node_settings(Path(member.words[-1]), {})
+        if settings.engine.is_fake:
+            continue
+        monitor = monitor_of(settings, client, settings.engine.url, Clock(), lambda _: None)
+        try:
+            model, _ = await HttpProbe(client, monitor.root, "", Clock(), monitor.headers, monitor.adapter.kind).served_model()
+            sizes.append(await probe(client, monitor.root, monitor.headers, model, chats=episode.has_unlimited_requests))
+        except ProbeError as error:
+            reason = f"the engine of {member.name} does not end an answer by min_tokens, stop_token_ids and logit_bias"
+            return None, f"{EXACT_REQUESTS}: {reason} ({without_secrets(str(error))})."
+    return OrdinaryClients(min(filter(None, contexts), default=None), max(sizes, default=ChatSize())), ""
 
 
 def _check_context(context: float | None, episode: Episode) -> None:

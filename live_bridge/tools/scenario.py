@@ -71,20 +71,33 @@ class RequestDetails(NamedTuple):
     tpot_slo_s: float = 0.0
 
 
+class ClientSpec(NamedTuple):
+    """Who sends a request."""
+
+    application: int = 0  # 1 + the index of its workload; 0 = unknown, as in files of earlier releases
+    max_tokens: int = 0  # the limit that it states; 0 = none
+
+
 class DetailedRequestSpec(RequestSpec):
     """A request with details, which still unpacks like a `RequestSpec`."""
 
     details: RequestDetails
+    client = ClientSpec()
 
 
-def with_details(request: RequestSpec, **details: Any) -> RequestSpec:
+def with_details(request: RequestSpec, client: ClientSpec | None = None, **details: Any) -> RequestSpec:
     detailed = DetailedRequestSpec(*request)
     detailed.details = RequestDetails(**details)
+    detailed.client = client or ClientSpec()
     return detailed
 
 
 def details_of(request: RequestSpec) -> RequestDetails:
     return request.details if isinstance(request, DetailedRequestSpec) else RequestDetails()
+
+
+def client_of(request: RequestSpec) -> ClientSpec:
+    return request.client if isinstance(request, DetailedRequestSpec) else ClientSpec()
 
 
 def _demand(columns: Mapping[str, list[Any]], *, streams: bool) -> list[RequestSpec]:
@@ -93,7 +106,11 @@ def _demand(columns: Mapping[str, list[Any]], *, streams: bool) -> list[RequestS
     if not streams and used & TOKEN_OBJECTIVES:
         warn_once("env.workloads: attainment leaves out ttft_s and tpot_s, since answers are not streamed; use --time-scale 1")
         used -= TOKEN_OBJECTIVES
-    return [with_details(request, **{name: columns[name][number] for name in used}) for number, request in enumerate(demand)]
+    clients = [*map(ClientSpec, *(columns.get(name, [0] * len(demand)) for name in ClientSpec._fields))]
+    return [
+        with_details(request, clients[number], **{name: columns[name][number] for name in used})
+        for number, request in enumerate(demand)
+    ]
 
 
 @grown_from(4)
@@ -198,6 +215,14 @@ class Episode(NamedTuple):
     @property
     def has_sessions(self) -> bool:
         return any(details_of(request).session for request in self.demand)
+
+    @property
+    def has_unlimited_requests(self) -> bool:
+        return any(client.application and not client.max_tokens for client in map(client_of, self.demand))
+
+    def without_clients(self) -> "Episode":
+        """Return it as earlier releases recorded it, so that each request states its length and its forecast."""
+        return self._replace(demand=[with_details(request, **details_of(request)._asdict()) for request in self.demand])
 
     @property
     def initial_wealth(self) -> float:

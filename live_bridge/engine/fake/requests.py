@@ -12,6 +12,7 @@ from wwwserve.former_names import grown_from
 COMPLETION_TOKENS = 16
 """Default limit of a completion in tokens (as in OpenAI's API and vLLM)."""
 MOST_CHOICES = 128
+MAX_BIAS = 100
 BYTES_PER_TOKEN = 4
 """Average length of a token: a common rule of thumb for English."""
 MIMICKED_NOT = ("echo", "suffix", "logprobs", "top_logprobs", "prompt_logprobs", "use_beam_search")
@@ -51,6 +52,10 @@ class CompletionRequest(NamedTuple):
     usage_each: bool = False  # whether each event has them, too
 
 
+class StoppingRequest(CompletionRequest):
+    """A request whose `logit_bias` forces a stop token as soon as `min_tokens` allows it."""
+
+
 def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
     """Parse the body of /v1/chat/completions or /v1/completions.
 
@@ -70,7 +75,8 @@ def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
         limit = newer if newer is not None else limit
     elif limit is None:
         limit = COMPLETION_TOKENS
-    return CompletionRequest(
+    kind = StoppingRequest if _forces_stop(asked) else CompletionRequest
+    return kind(
         chat=chat,
         model=asked.get("model"),
         prompts=_messages(asked.get("messages"), "messages") if chat else _prompts(asked.get("prompt"), "prompt"),
@@ -82,6 +88,11 @@ def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
         usage=bool(options and options.get("include_usage")),
         usage_each=bool(options and options.get("include_usage") and options.get("continuous_usage_stats")),
     )
+
+
+def _forces_stop(asked: dict[str, Any]) -> bool:
+    bias, stops = asked.get("logit_bias"), asked.get("stop_token_ids")
+    return isinstance(bias, dict) and isinstance(stops, list) and any(bias.get(str(token)) == MAX_BIAS for token in stops)
 
 
 def parse_input(body: bytes) -> CompletionRequest:

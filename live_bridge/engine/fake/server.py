@@ -16,7 +16,14 @@ import orjson
 
 from live_bridge.clock import Clock
 from live_bridge.engine.fake.engine import FakeEngine, FakeSequence, Size, Submission
-from live_bridge.engine.fake.requests import BadRequest, CompletionRequest, parse_completion_request, parse_input, parse_messages
+from live_bridge.engine.fake.requests import (
+    BadRequest,
+    CompletionRequest,
+    StoppingRequest,
+    parse_completion_request,
+    parse_input,
+    parse_messages,
+)
 from live_bridge.engine.fake.responses import (
     EmbeddingsFormat,
     MessagesFormat,
@@ -213,6 +220,8 @@ class FakeEngineServer:
         limit = room if asked.limit is None else asked.limit
         if asked.least > limit:
             raise BadRequest(400, f"min_tokens must be at most max_tokens={limit}, got {asked.least}", "min_tokens")
+        if isinstance(asked, StoppingRequest):
+            return Size(prompt, min(asked.least + 1, limit), limit)
         if asked.ignore_eos:
             return Size(prompt, limit, limit)
         drawn = math.ceil(self._draw.lognormal(self._log_mean, SPREAD))

@@ -26,6 +26,7 @@ LOG = init_logger("vllm.paced")
 MAX_CONTEXT = 131_072
 ANSWER_TOKENS = 256
 """Mean length of an answer that nothing else limits."""
+MAX_BIAS = 100
 
 
 class Lengths(NamedTuple):
@@ -37,6 +38,23 @@ class Lengths(NamedTuple):
         prompt, params = len(request.prompt_token_ids), request.sampling_params
         answer = float("inf") if params.ignore_eos else max(params.min_tokens, random.expovariate(1.0 / ANSWER_TOKENS))
         return cls(prompt, prompt + answer)
+
+
+class Sampler:
+    """Stands in for vLLM's, which is part of the worker. Of `logit_bias`, it knows only a stop token that is forced."""
+
+    def __init__(self, request: NewRequestData) -> None:
+        params = request.sampling_params
+        stops = set(params.stop_token_ids or ())
+        forced = [token for token, bias in (params.logit_bias or {}).items() if token in stops and bias >= MAX_BIAS]
+        self.prompt, drawn_end = Lengths.draw(request)
+        self._ends_at = self.prompt + params.min_tokens if forced else drawn_end
+        self._last = forced[0] if forced else EOS
+        self._words = [word for word in WORD_IDS if word not in stops] or [EOS]
+
+    def sample(self, known: int) -> int:
+        """Return the token that follows `known` tokens of prompt and answer."""
+        return self._last if known >= self._ends_at else random.choice(self._words)  # noqa: S311 - no secret
 
 
 class Step(Future[ModelRunnerOutput]):
@@ -57,7 +75,7 @@ class PacedExecutor(Executor):
 
     def _init_executor(self) -> None:
         self.scheduler_config.async_scheduling = bool(self.pace.profile.async_scheduling)  # vLLM turns it off on CPUs
-        self._lengths: dict[str, Lengths] = {}
+        self._samplers: dict[str, Sampler] = {}
         self._clock = StepClock(LOG.warning)
 
     @classmethod
@@ -87,16 +105,15 @@ class PacedExecutor(Executor):
 
     def execute_model(self, scheduler_output: SchedulerOutput, non_block: bool = False) -> Step | ModelRunnerOutput:
         for request in scheduler_output.finished_req_ids:
-            self._lengths.pop(request, None)
+            self._samplers.pop(request, None)
         for new in scheduler_output.scheduled_new_reqs:
-            self._lengths.setdefault(new.req_id, Lengths.draw(new))
+            self._samplers.setdefault(new.req_id, Sampler(new))
         chunks = []
         sampled: dict[str, list[int]] = {}
         for request, computed, known in self._progress(scheduler_output):
-            tokens, lengths = scheduler_output.num_scheduled_tokens[request], self._lengths[request]
-            chunks.append(Chunk(tokens, computed, is_decode=tokens == 1 and computed >= lengths.prompt))
-            token = EOS if known >= lengths.eos_at else random.choice(WORD_IDS)  # noqa: S311 - no secret
-            sampled[request] = [token] if computed + tokens >= known else []
+            tokens, sampler = scheduler_output.num_scheduled_tokens[request], self._samplers[request]
+            chunks.append(Chunk(tokens, computed, is_decode=tokens == 1 and computed >= sampler.prompt))
+            sampled[request] = [sampler.sample(known)] if computed + tokens >= known else []
         due_s = time.monotonic()
         if chunks:
             was_idle = not scheduler_output.scheduled_cached_reqs.req_ids
@@ -114,7 +131,7 @@ class PacedExecutor(Executor):
             yield new.req_id, new.num_computed_tokens, len(new.prefill_token_ids or new.prompt_token_ids)
         cached = scheduled.scheduled_cached_reqs
         for request, computed, output in zip(cached.req_ids, cached.num_computed_tokens, cached.num_output_tokens, strict=True):
-            yield request, computed, self._lengths[request].prompt + output
+            yield request, computed, self._samplers[request].prompt + output
 
 
 def _sleep_until(due_s: float) -> None:

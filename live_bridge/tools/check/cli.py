@@ -89,6 +89,9 @@ def run(args: argparse.Namespace) -> int:
     labels = [engine.label for engine in experiment.engines]
     if lag := lag_warning(experiment.folder.glob("engine-*.log")):
         notes.append(lag)
+    for note in sorted({one.get("clients_note", real_engines.EARLIER_RELEASE) for one in results["runs"]} - {""}):
+        print(note)
+        notes.append(note)
     observed = read_observations(experiment.folder, results["runs"])
     results["behaviour"] = {role: behaviour.differences(episodes) for role, episodes in observed.items()}
     summary = Summary(_command(args), labels, experiment.costs_per_hour, notes=notes, is_paced=args.engine == "paced", **results)

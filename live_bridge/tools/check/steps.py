@@ -39,6 +39,8 @@ REPLAYS = 10
 """Simulations of each real run."""
 MAX_DRIFT = 0.15
 """Change of an engine's decode step beyond which a step is repeated."""
+ORDINARY_CLIENTS = "ordinary_clients"
+"""A key of a calibration. Without it, an earlier release began the check, which keeps its requests and its simulated forecasts."""
 Result = dict[str, Any]
 
 
@@ -62,6 +64,8 @@ class Steps:
         named = [*self._profiles(calibration), *(setting.partition("=")[2] for setting in experiment.settings)]
         files = [*(_digest(Path(name)) for name in named if os.path.isfile(name)), *_module_digests(str(terms))]  # noqa: PTH113 - never raises
         inputs = [calibration, terms, files, experiment.costs_per_hour, experiment.load, MISS_SHARE]
+        if ORDINARY_CLIENTS not in calibration:
+            self._experiment = experiment = replace(experiment, settings=["env.size_estimator=null", *experiment.settings])
         profiles, start_s = self._profiles(calibration), max(calibration["start_s"])
         step, training = partial(planning_step, inputs), None
         if experiment.fine_tuning:
@@ -141,6 +145,7 @@ class Steps:
             "error": [load_profile(str(file)).error for file in files],
             "errors": [_held_out_errors(file.with_suffix(".json")) for file in files],
             "drift": drift(before, after),
+            ORDINARY_CLIENTS: True,
         }
 
     async def _fit(self, engine: Engine, server: Server, start_s: float, profile: Path) -> None:
@@ -168,6 +173,8 @@ class Steps:
     async def _play(self, calibration: Result, policy: str, number: int, episode_s: float, folder: Path) -> Result:
         config = self._experiment.cluster(self._profiles(calibration), number, episode_s, folder)
         episode, observed = await asyncio.to_thread(compare_simulator.simulate_observed, config, [policy], REPLAYS)
+        if ORDINARY_CLIENTS not in calibration:
+            episode = episode.without_clients()
         [(name, replays)] = episode.played.items()
         before = await self._decode_steps_s()
         live = await compare_simulator.play(config, episode, policy, folder / "nodes", observations=observed[name])
@@ -189,6 +196,7 @@ class Steps:
             "failures": Counter(outcome.why for outcome in live.outcomes if outcome.why),
             "fallbacks": 0 if live.result.actions is None else live.ruled,
             "audit_error": live.audit.error if live.audit else "",
+            "clients_note": compare_simulator.clients_note_of(live),
             "timer_lag_ms": live.punctuality.p99_ms,
             "drift": drift(calibration["step_s"], before, after),
         }
