@@ -17,7 +17,10 @@ from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.local_cluster import LocalCluster, node, reserve_ports
+from live_bridge.tools.real_engines import choose_clients
 from live_bridge.tools.scenario import FINISHED, RequestSpec, with_details
+from tests.live_bridge.episodes import episode
+from tests.live_bridge.vllm.ordinary_clients import DEMAND, assert_exact_lengths
 from tests.live_bridge.vllm.servers import PATIENCE_S, PYTHON, reason_to_skip
 
 pytestmark = pytest.mark.live
@@ -63,6 +66,10 @@ def test_a_node_serves_from_paced_vllm(tmp_path: Path) -> None:
             await send(client, url, request(460, 100), request(460, 100))
             with await client.request("GET", f"{url}/metrics") as reply:
                 assert MetricsPage((await reply.body(1 << 20)).decode(), url, "").total("vllm:num_preemptions_total")
+
+            clients, note = await choose_clients(client, [member], episode({}, DEMAND))
+            assert clients, note
+            await assert_exact_lengths(client, Target(member.url, "paced"), clients)
 
             await command("pause")
             assert await read_json(client, "GET", f"{url}/is_sleeping", b"") == {"is_sleeping": True}

@@ -19,7 +19,10 @@ from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.engine.metrics import EngineLoad, MissingMetricError, read
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
+from live_bridge.tools.clients import OrdinaryClients, probe
+from live_bridge.tools.load_generator import Target
 from tests.live_bridge.api.helpers import broken, job_of
+from tests.live_bridge.vllm.ordinary_clients import assert_exact_lengths
 
 pytestmark = pytest.mark.live
 MESSAGES: Any = [{"role": "user", "content": "Tell me about markets."}]
@@ -67,6 +70,13 @@ def plain(body: bytes) -> bytes:
 
 
 # -- what clients do
+
+
+async def test_answers_have_exact_lengths_with_any_limit_or_none(direct: str, served: str) -> None:
+    async with HttpClient() as client:
+        context = json.loads((await asyncio.to_thread(fetched, direct, "/v1/models", None))[2])["data"][0]["max_model_len"]
+        clients = OrdinaryClients(context, await probe(client, direct, [], "m", chats=True))
+        await assert_exact_lengths(client, Target(served, "m"), clients)
 
 
 def test_models_are_listed(served: str) -> None:
