@@ -6,6 +6,7 @@
 
 import asyncio
 import gc
+import hashlib
 import os
 import pickle
 import resource
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 
 class Run(NamedTuple):
     result: "RunResult"
-    cpu_s: float  # of nodes, engines and clients, from the first request to the horizon
+    cpu_s: float  # of nodes, engines and clients without signatures, from the first request to the horizon
 
 
 def play(config: "ClusterConfig", episode: "Episode", policy: str, *, streams: bool = False) -> Run:
@@ -54,6 +55,7 @@ def _patch(loop: _Loop) -> None:
     time.time_ns = lambda: round(1e9 * time.time())
     os.fsync = lambda _: None
 
+    from live_bridge import identity
     from live_bridge.engine import prometheus
     from live_bridge.http import client
     from live_bridge.observability.status import NodeStatus
@@ -72,6 +74,9 @@ def _patch(loop: _Loop) -> None:
     parse = prometheus.samples
     prometheus.samples = lru_cache(4096)(lambda *args: list(parse(*args)))
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
+    vars(identity).update(  # nobody forges a signature here
+        crypto_sign=lambda message, secret: hashlib.blake2b(message, key=secret).digest(), crypto_sign_open=lambda *_: b""
+    )
 
 
 async def _play(
