@@ -56,6 +56,7 @@ from live_bridge.trade.books import Books
 from live_bridge.trade.rate_follower import RateFollower
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.answer_lengths import SURVEY_S
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
@@ -207,7 +208,9 @@ class Node:
         policy, reserve = report["policy_version"], report["reserve_version"]
         self.runner.dispatch(PolicyLoaded(policy, reserve, settings.decision_interval_s, starts_engines=is_new_policy))
         if terms.quote_peers:
-            self.runner.dispatch(QuoteFunctionLoaded(list(quote.weights), register(quote.function)))
+            self.runner.dispatch(
+                QuoteFunctionLoaded(list(quote.weights), register(quote.function), deployment.quote_ranks_own_engines)
+            )
         if deployment.payment_rule:
             self.runner.dispatch(PaymentRuleLoaded(register(deployment.payment_rule)))
         self.dashboard.set_labels(has_quotes=terms.quote_peers > 0, may_release=settings.may_release, markups=terms.markups)
@@ -291,6 +294,8 @@ class Node:
         self._cleanup.push_async_callback(self._accountant.save)
         self.node_status.show_trade(self._accountant.report)
         self.completions = self._classes.completions(node, self.engine_client, self.delegation_client, self.models)
+        self.completions.sizer.load(self._data_dir, self.identity)
+        self._cleanup.push_async_callback(self.completions.sizer.save)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
         if network:
             network.guard(self.router, self.api_keys)
@@ -355,6 +360,8 @@ class Node:
             (self.settings.tick_s, self.fleet.tick),
             (self.settings.tick_s, self._accountant.count),
             (SAVE_S * self.clock.time_scale, self._accountant.save),
+            (SURVEY_S, self.completions.sizer.survey),
+            (SAVE_S * self.clock.time_scale, self.completions.sizer.save),
             (self.settings.tick_s, self.node_status.sample),
             (self.gossip_s, self.connector.gossip),
             (PAGE_S * self.clock.time_scale, self._publish_status),

@@ -74,7 +74,7 @@ def play_served(
     limits = replace(simulation.env.limits, target_attainment=target_of(simulation), reserve=(among or deployment).reserve)
     limits = replace(limits, make_or_buy=limits.make_or_buy is not False)
     if deployment.reserve:
-        simulation = Simulation(env=replace(simulation.env, limits=limits), market=simulation.market)
+        simulation = Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)
     if among:
         policy = mix_policies(load(among.policy, seed=seed), {0: policy}, simulation.env.population)

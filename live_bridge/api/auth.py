@@ -142,7 +142,7 @@ class ApiKeys:
         now_s    monotonic seconds, for the rate limit
         unix_s   seconds since 1970, for the expiry date
         """
-        key = _bearer(headers)
+        key = api_key_in(headers)
         if key is None:
             return _denied("key_missing", 401, "send an API key: Authorization: Bearer KEY, or x-api-key: KEY", 0.0)
         digest = sha256(key).digest()
@@ -242,7 +242,7 @@ def _ends(text: str, source: str) -> date | None:
         raise ApiKeysError(f"{source}: the expiry must be YYYY-MM-DD, - or {REVOKED}, got {text!r}") from None
 
 
-def _bearer(headers: Headers) -> bytes | None:
+def api_key_in(headers: Headers) -> bytes | None:
     found = [value for name, value in headers if name == b"authorization"]
     found = found or [b"Bearer " + value for name, value in headers if name == b"x-api-key"]  # as Anthropic's clients send it
     if len(found) != 1 or found[0][:7].lower() != b"bearer ":

@@ -11,16 +11,27 @@ from live_bridge.api.errors import AGAIN, ErrorResponses, refuse
 from live_bridge.api.errors import OVERLOADED as OVERLOADED  # noqa: PLC0414 - programs import these from here
 from live_bridge.api.market_loop import Market, MarketLoop
 from live_bridge.api.resume import ResumableWriter
+from live_bridge.api.sizing import RequestSizer
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import CANCELLED, INTERRUPTED, SUCCESS, Attempt
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import ALL_USAGE, PATHS, TOKENIZING, BadRequestError, RequestInfo, ask_usage, parse_request
+from live_bridge.execution.request import (
+    ALL_USAGE,
+    MOST_TOKENS,
+    PATHS,
+    TOKENIZING,
+    BadRequestError,
+    RequestInfo,
+    ask_usage,
+    parse_request,
+)
 from live_bridge.execution.retry import RETRY_SAVED as RETRY_SAVED  # noqa: PLC0414
 from live_bridge.execution.retry import RETRY_SHARE as RETRY_SHARE  # noqa: PLC0414
 from live_bridge.execution.retry import RetryBudget as RetryBudget  # noqa: PLC0414
+from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
@@ -35,14 +46,12 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 
 LOG = logging.getLogger(__name__)
-_TEMPLATE_TOKENS = 4096
-"""By how many tokens a peer may count a prompt longer than its request has bytes."""
 
 
 def _counted_prompt(job: InFlightRequest) -> int:
     """Return the tokens of a prompt as its engine has counted them, or else the estimate."""
     tokens = job.prompt_tokens or job.facts.prompt
-    return min(tokens, len(job.body) + _TEMPLATE_TOKENS) if job.executor else tokens
+    return min(tokens, len(job.body) + TEMPLATE_TOKENS) if job.executor else tokens
 
 
 def _unused(job: InFlightRequest, outcome: str) -> int:
@@ -75,7 +84,7 @@ class CompletionsHandler:
         self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
         self._resumes = node.settings.api.resume_streams
-        self._forecast = node.runner.view.forecast_tokens
+        self.sizer = RequestSizer(node.runner, engine_client)
         self._market = Market(node, engine_client, delegation_client, models, self.failover)
         self._errors = ErrorResponses(node, delegation_client, models)
         self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
@@ -137,6 +146,8 @@ class CompletionsHandler:
         errors   BadRequestError
         """
         facts = self._parse(request, user)
+        size = self.sizer.expect(request, facts, self._errors.model_name(facts))
+        facts = self._with_size(facts, size)
         try:
             peers = await self._providers(facts) if facts.model else []
         except BadRequestError as error:
@@ -145,6 +156,9 @@ class CompletionsHandler:
             raise
         is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
         job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
+        job.size = size
+        job.expected_prompt = size.prompt
+        job.has_limit = size.limit is not None
         job.only_at, job.own_context, job.is_pinned = peers, self._models.context(facts.model), is_pinned
         if not self._runner.view.has_one_fixed_engine():
             holder = await self.engine_client.holder(facts.continues) if facts.continues else None
@@ -157,13 +171,19 @@ class CompletionsHandler:
     def _may_wait_for_start(self, job: InFlightRequest) -> bool:
         return bool(self._settings.limits.wait_for_start) and not job.only_at and self._runner.view.may_start(job.engines)
 
+    def _with_size(self, facts: RequestInfo, size: Size) -> RequestInfo:
+        """Fill in what a request does not state. An answer without a limit ends where the context does."""
+        most = facts.most or min(self.default_max_tokens * facts.choices, MOST_TOKENS)
+        room = max((self._models.context(facts.model) or MOST_TOKENS) - facts.prompt, self.default_max_tokens)
+        forecast = min(size.answer * facts.choices, facts.most or room * facts.choices, MOST_TOKENS)
+        return facts._replace(most=most, forecast=facts.forecast if facts.states_length else forecast)
+
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
+        """Read what a request states; without a limit, `most` is 0."""
         tier = self._default_tier if user is None or user.tier is None else user.tier
-        facts = parse_request(request, self.default_max_tokens, tier, self._forecast)
+        facts = parse_request(request, 0, tier)
         if self._runner.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
-            each = self._forecast(tier, math.ceil(facts.most / facts.choices))
-            forecast = facts.forecast if facts.states_length else min(each * facts.choices, facts.most)
-            facts = facts._replace(tier=tier, names_tier=False, forecast=forecast)
+            facts = facts._replace(tier=tier, names_tier=False)
         if facts.usage == ALL_USAGE:
             return facts
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
@@ -286,6 +306,8 @@ class CompletionsHandler:
         if was_executed and not job.executor:
             self._status.kept(self._why_kept(job))
         name = facts.model if job.only_at else self._errors.model_name(facts)
+        counted_prompt, counted_answer = self.sizer.record(job)
+        self._status.forecasts.record_sizes(name, job.expected_prompt, counted_prompt, facts.forecast, counted_answer)
         self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
         prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
         used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))

@@ -75,7 +75,7 @@ class MarketLoop(ScheduledLoop):
         untried = [peer for peer in self._alive() if may_buy and peer not in failed and self._search.allows(peer)]
         contexts = self._market.models.sellers(job.facts.model)
         peers = [peer for peer in untried if peer in (job.only_at or contexts)]
-        max_tokens = len(job.body) + job.facts.most  # the size of its prompt is only an estimate
+        max_tokens = len(job.body) + max(job.facts.most, job.facts.forecast)  # the size of its prompt is only an estimate
         health = self._delegation_client.refusals.health
         healthy = [peer for peer in (peers if job.facts.model else untried) if health.is_healthy(peer, time.monotonic())]
         return replace(
@@ -124,16 +124,18 @@ class MarketLoop(ScheduledLoop):
     def _arrival(self, job: InFlightRequest) -> RequestArrived:
         facts, runner = job.facts, self.runner
         peers = self._peers_to_ask() if job.only_at else []
-        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, self._pseudonym, job.is_patient)
+        event = RequestArrived(job.id, facts.tier, job.expected_prompt, facts.forecast, peers, self._pseudonym, job.is_patient)
         event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers) and not job.is_overflow
         event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
         event.names_model = bool(facts.model)
+        event.priced_prompt = facts.prompt
+        event.has_limit = job.has_limit
         event.is_counted = self._is_counted
         self._is_counted = self._is_counted or not peers
         has_peers = runner.view.peers_alive() or job.only_at
         has_choice = len(runner.view.engines()) > 1 or (event.asks_quotes and has_peers)
         if (has_choice or runner.view.controls_admission()) and job.path in PATHS:
-            job.turn = job.turn or self._market.conversations.turn_of(job.body, facts.prompt)
+            job.turn = job.turn or self._market.conversations.turn_of(job.body, job.expected_prompt)
         if job.turn:
             event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host
         return event

@@ -79,7 +79,7 @@ class ResumableWriter:
 
     @property
     def can_resume(self) -> bool:
-        has_rest = self._before + self._job.tokens < self._facts.most
+        has_rest = not self._job.has_limit or self._before + self._job.tokens < self._facts.most
         return self._is_simple and self._text.tell() > 0 and has_rest and self._code != REJECTED
 
     def resume(self) -> bool:
@@ -101,9 +101,9 @@ class ResumableWriter:
             request |= {"add_generation_prompt": False, "continue_final_message": True}
         job.body = orjson.dumps(request)
         prompt = estimate_prompt(request[self._prompt], job.body)
-        job.facts = self._facts._replace(
-            prompt=prompt, forecast=max(self._facts.forecast - before, 1), most=self._facts.most - before
-        )
+        job.expected_prompt = max(job.expected_prompt + prompt - job.facts.prompt, 1)
+        most = self._facts.most - before if job.has_limit else self._facts.most
+        job.facts = self._facts._replace(prompt=prompt, forecast=max(self._facts.forecast - before, 1), most=most)
         return True
 
     def restore(self) -> None:

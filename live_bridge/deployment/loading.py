@@ -34,6 +34,14 @@ class Deployment:
             return "provider"
         return "fleet" if self.settings.may_release else "router"
 
+    @property
+    def quote_ranks_own_engines(self) -> bool:
+        """Weights that were learned among peers do not. A fleet keeps the shared weights that it is simulated with."""
+        match getattr(self.policy.policy, "card", None):
+            case {"config": {"env": {"front_door": dict()}}}:
+                return True
+        return self.role == "fleet" and not self.policy.quote.is_learned
+
     def has_policy_of(self, other: "Deployment") -> bool:
         return (self.policy_version, self.role) == (other.policy_version, other.role)
 

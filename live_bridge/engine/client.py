@@ -258,7 +258,7 @@ class EngineClient:
     async def _send_in_turn(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> None:
         """Wait for room in a cache that must not overflow. A peer's work needs it for its limit: its forecast may be a lie."""
         facts = job.facts
-        async with engine.room_for(facts.prompt + (facts.most if job.sink is None else facts.forecast)):
+        async with engine.room_for(job.expected_prompt + (facts.most if job.sink is None and job.has_limit else facts.forecast)):
             engine.executions[job].start_s = now()
             await self._send(engine, job, sink, now)
 

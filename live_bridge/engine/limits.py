@@ -33,6 +33,7 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         ignores_outliers=True,
         aligns_turns=True,
         counts_request_age=True,
+        starts_warm=True,
         always_keeps_reserve=bool(settings.reserve_target),
         make_or_buy=bool(settings.reserve_target) if capacity.make_or_buy is None else capacity.make_or_buy,
     )

@@ -7,7 +7,8 @@ from live_bridge.config import NodeSettings, defaults
 from live_bridge.engine import adapters
 from live_bridge.engine.learner import learns
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.scheduler.events import EngineLoad, EngineMeasured, EngineSize, MetricsStale
+from live_bridge.engine.queue_watch import QueueWatch
+from live_bridge.scheduler.events import EngineLoad, EngineMeasured, EngineQueueing, EngineSize, MetricsStale
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
@@ -31,6 +32,8 @@ class LoadReporter:
         self._is_in_service = False  # at the latest report
         self._room = 1.0  # tokens by the node's estimate that fit into one token of the KV cache
         self._waited_s = math.inf  # since when requests wait in the node, and its limits are the same
+        self._queue = QueueWatch()
+        self._max_num_seqs = 0  # of the profile, while a queue lowers it
 
     def report(self) -> None:
         runner, monitor, index = self._runner, self.monitor, self._index
@@ -38,6 +41,7 @@ class LoadReporter:
         if not monitor.is_in_service:
             if was_in_service:  # its last load would stay for as long as it is released
                 runner.dispatch(MetricsStale(index))
+                self._watch_queue(None)
             return
         load = monitor.load()
         if load is None:
@@ -45,11 +49,24 @@ class LoadReporter:
         else:
             most = self._provider.load.profile.max_num_seqs
             runner.dispatch(EngineLoad(load.running, load.waiting, load.usage or 0.0, index))
-            if load.running > most:
+            if load.running > most and not self._queue.places:
                 LOG.info("the engine runs more requests at once than engine.max_num_seqs says", extra={"running": load.running})
+        has_alternative = not runner.view.has_one_fixed_engine() or len(runner.view.members()) > 1
+        self._watch_queue(load if has_alternative else None)
         if self._learns and monitor.alive:
             self._make_room(load)
         self._resize(load and load.kv_blocks)
+
+    def _watch_queue(self, load: adapters.EngineLoad | None) -> None:
+        """Plan with the batch at which an engine has proved full, so that further requests go elsewhere, or start capacity."""
+        queue = self._queue
+        before = queue.waiting, queue.places
+        if not queue.places:
+            self._max_num_seqs = self._provider.load.profile.max_num_seqs
+        queue.update(load, holds_requests=self._provider.node.queued > 0)
+        if (queue.waiting, queue.places) != before:
+            places = min(queue.places or self._max_num_seqs, self._max_num_seqs)
+            self._runner.dispatch(EngineQueueing(self._index, queue.waiting, places))
 
     def _make_room(self, load: adapters.EngineLoad | None) -> None:
         """Send the engine more while it reports room for requests that the node holds back, and less when they pile up in it.
@@ -65,7 +82,7 @@ class LoadReporter:
         self._waited_s = min(self._waited_s, now) if lacks_room else math.inf
         if load is None:
             return
-        if load.max_num_seqs and load.max_num_seqs != profile.max_num_seqs and not self._has_limit:
+        if load.max_num_seqs and load.max_num_seqs != profile.max_num_seqs and not (self._has_limit or self._queue.places):
             self._runner.dispatch(EngineMeasured({"max_num_seqs": load.max_num_seqs}, self._index))
         if load.fails_when_full:
             return

@@ -7,6 +7,7 @@ from collections import deque
 from statistics import median_low
 
 from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import MOST_TOKENS
 
 _STREAMS = 9
 _LEAST_EVENTS = 8
@@ -39,5 +40,5 @@ class StreamProgress:
         """Return the engine's count if it has sent one, or else an estimate up to the answer's limit."""
         if stream.attempt.counted_after is not None:
             return stream.tokens
-        limit: int = stream.facts.most
+        limit: int = stream.facts.most if stream.has_limit else MOST_TOKENS
         return max(min(round(self.tokens_per_count(stream) * stream.tokens), limit), stream.tokens)

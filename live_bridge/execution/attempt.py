@@ -1,6 +1,6 @@
 """One execution of a request, by one engine or peer."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from live_bridge.http.types import Headers
@@ -53,6 +53,8 @@ class Attempt:
     counted_after: int | None = None  # events before the engine's first count of tokens; until then, `tokens` counts events
     event_tokens: int = 0  # in one event, judged by the length of its text; 0 = unknown
     ended_choices: int = 0
+    claimed_tokens: int = field(default=0, kw_only=True)  # by a peer's `usage`
+    evident_tokens: int = field(default=0, kw_only=True)  # of those, as many as the size of its answer allows
 
     # its failure
     failure: Failure | None = None

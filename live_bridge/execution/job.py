@@ -12,6 +12,7 @@ from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Re
 from live_bridge.execution.attempt import Attempt, Executor, WholeResponse
 from live_bridge.execution.conversations import Turn
 from live_bridge.execution.request import RequestInfo, engine_headers, samples_per_prompt
+from live_bridge.execution.sizes import Size
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers, Request
 
@@ -46,10 +47,43 @@ def _of_latest_attempt(name: str) -> Any:
 
 class InFlightRequest:
     __slots__ = (
-        "__weakref__", "_pending", "_waiter", "answered_s", "answerer", "arrived_s", "attempt", "attempts", "body", "cached_tokens",
-        "duplicate", "engine", "engines", "executor", "facts", "headers", "id", "is_overflow", "is_patient", "is_pinned",
-        "is_stranded", "keep", "keep_alive", "may_hide_tokens", "only_at", "order", "own_context", "path", "refused_fields",
-        "replies", "restricted", "samples", "sink", "turn",
+        "__weakref__",
+        "_pending",
+        "_waiter",
+        "answered_s",
+        "answerer",
+        "arrived_s",
+        "attempt",
+        "attempts",
+        "body",
+        "cached_tokens",
+        "duplicate",
+        "engine",
+        "engines",
+        "executor",
+        "expected_prompt",
+        "facts",
+        "has_limit",
+        "headers",
+        "id",
+        "is_overflow",
+        "is_patient",
+        "is_pinned",
+        "is_stranded",
+        "keep",
+        "keep_alive",
+        "may_hide_tokens",
+        "only_at",
+        "order",
+        "own_context",
+        "path",
+        "refused_fields",
+        "replies",
+        "restricted",
+        "samples",
+        "sink",
+        "size",
+        "turn",
     )  # fmt: skip
     first_s: float = _of_latest_attempt("first_s")
     tokens: int = _of_latest_attempt("tokens")
@@ -88,6 +122,9 @@ class InFlightRequest:
         self.arrived_s = arrived_s
         self.samples = samples_per_prompt(path, body) if body and facts.choices > 1 else 1
         self.may_hide_tokens = _HIDES_TOKENS.search(body) is not None  # its stream is silent during a tool call, or reasoning
+        self.size: Size | None = None  # the forecast for a local user
+        self.expected_prompt = facts.prompt  # as engines count it; `facts.prompt` follows its bytes, on which peers agree
+        self.has_limit = True  # otherwise its answer may exceed `facts.most`
         self.is_patient = False  # nobody has asked for a deadline
         self.turn: Turn | None = None  # its place in a conversation
         self.cached_tokens = 0  # of its prompt that the own engine has seen in the turn before

@@ -100,7 +100,7 @@ class RequestInfo(NamedTuple):
     forecast: int  # expected length of the answer
     stream: bool
     model: str
-    most: int  # maximum length of the answer
+    most: int  # maximum length of the answer; without a limit, the one that prices and API keys assume
     tier: int  # service tier, an index of TIER_NAMES in market/action.py
     usage: int = ALL_USAGE  # NO_USAGE or LAST_USAGE of a stream in which engines can be asked for more
     choices: int = 1  # answers that it asks for, over all prompts
@@ -112,8 +112,8 @@ class RequestInfo(NamedTuple):
 
     @property
     def context_tokens(self) -> int:
-        """The context that holds the prompt and the longest answer."""
-        return self.prompt + self.most // self.choices
+        """The context that holds the prompt and the longest answer; without a limit, at least the expected one."""
+        return self.prompt + (self.most if self.states_length else max(self.most, self.forecast)) // self.choices
 
 
 def parse_request(

@@ -275,7 +275,8 @@ class DelegationClient:
         purchase = self._quoted(job, peer)
         if purchase is None:
             return 0.0
-        return self.buyer.overcounts.factor(purchase.model, peer) * self.buyer.expected_price(purchase.ask, job.facts)
+        expected = job.facts._replace(prompt=job.expected_prompt)
+        return self.buyer.overcounts.factor(purchase.model, peer) * self.buyer.expected_price(purchase.ask, expected)
 
     def best_rejected(self, job: InFlightRequest) -> Purchase | None:
         """Return the ask that came closest to the owner's limits, for a request that only peers can serve."""
@@ -335,6 +336,8 @@ class DelegationClient:
             "model": job.facts.model,
             **self.buyer.ways_to_pay(),
         }
+        if is_offer and job.size and job.size.is_unknown:
+            message["doubts_forecast"] = True
         if not job.has_deadline:
             message["has_deadline"] = False
         if job.only_at:
@@ -420,6 +423,8 @@ class DelegationClient:
             raise
         finally:
             del self._away[job.id]
+            attempt.claimed_tokens = response.reported()
+            attempt.evident_tokens = response.counted()
             if job.keep is kept:  # otherwise a duel keeps the answer
                 job.keep = None
             self.refusals.health.record(attempt, time.monotonic())
@@ -469,10 +474,13 @@ class PeerResponse:
     def progress(self) -> Progress:
         return Progress(self._attempt.prompt_tokens, self._attempt.reported_cached, self.counted(), self._attempt.is_complete)
 
+    def reported(self) -> int:
+        return answer_tokens(self._whole) if self._stream is None else self._attempt.tokens
+
     def counted(self) -> int:
         """Return the tokens that the answer reports, limited by its size."""
         limit = self._bytes + (self.meter.bounds.textless_tokens if self.meter else 0)
-        return min(answer_tokens(self._whole) if self._stream is None else self._attempt.tokens, limit)
+        return min(self.reported(), limit)
 
     async def run(self, reply: ClientResponse) -> str:
         """As `read`, for callers that do not retry; return the outcome."""

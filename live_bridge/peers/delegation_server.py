@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeGuard
 
@@ -32,6 +32,7 @@ from live_bridge.execution.request import (
     with_fields,
 )
 from live_bridge.execution.retry import best_error, final_response
+from live_bridge.execution.sizes import PromptScale
 from live_bridge.execution.writers import EVENTS, KEEP_ALIVE, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
@@ -44,6 +45,7 @@ from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import (
     WANTS_LEARNED_QUOTE,
     Accept,
+    DemandUnknown,
     Details,
     DuelFinished,
     OfferReceived,
@@ -87,10 +89,14 @@ class _Lengths:
 
     forecast: float = 0.0
     answer: float = 0.0
+    prompts: PromptScale = field(default_factory=PromptScale)
 
 
-_FLAGS = "needs_peer", "is_overflow", "wants_learned_quote"
-"""The origin's engines cannot execute the work; they can, but too late; all its bidders have a learned quote."""
+_FLAGS = "needs_peer", "is_overflow", "wants_learned_quote", "doubts_forecast"
+"""The origin's engines cannot execute the work; they can, but too late; all its bidders have a learned quote; it does not know
+yet how long its answers are."""
+_DOUBT_S = 30.0
+"""Market seconds for which paid work with such a forecast holds the engines."""
 
 
 class _FlaggedOffer(Offer):
@@ -293,14 +299,16 @@ class DelegationServer:
         """Return the own engines that can execute the work; none = all."""
         if len(self._runner.view.engines()) == 1:
             return ()
-        return self._engine_client.engines.able(offer.model, offer.prompt_tokens + offer.max_tokens)
+        return self._engine_client.engines.able(offer.model, offer.prompt_tokens + max(offer.max_tokens, offer.forecast_tokens))
 
     def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
-        """Return the tokens of prompt and answer to plan with: the forecast grows by what its origin has understated."""
+        """Return the tokens of prompt and answer to plan with, corrected by the counts of its origin's recent work."""
         lengths, context = self._lengths(origin), self._runner.view.max_context_tokens()
         factor = lengths.answer / lengths.forecast if lengths.answer > _FORECAST_NOISE * lengths.forecast > 0.0 else 1.0
-        forecast = max(min(round(factor * offer.forecast_tokens), offer.max_tokens), offer.forecast_tokens)
-        prompt = min(offer.prompt_tokens, context - 1)
+        limit = context if NO_LIMIT in offer.fields else offer.max_tokens
+        forecast = max(min(round(factor * offer.forecast_tokens), limit), offer.forecast_tokens)
+        counted = max(lengths.prompts.expect(offer.prompt_tokens), offer.prompt_tokens // 2)  # padding must not buy a discount
+        prompt = min(counted, context - 1)
         return prompt, min(forecast, context - prompt)
 
     def reserve(self, origin: str, offer: Offer, purpose: str, ask: Ask | Callable[[Price], Ask] | None = None) -> bool:
@@ -365,7 +373,7 @@ class DelegationServer:
             return sale
         return None
 
-    def _start(self, sale: Sale, request: Request) -> InFlightRequest:
+    def _start(self, origin: str, sale: Sale, request: Request) -> InFlightRequest:
         """Start a sale whose work has arrived.
 
         errors   BadRequestError if the work differs from its offer, or this node does not allow it
@@ -385,7 +393,12 @@ class DelegationServer:
         if sale.ask.max_output and NO_LIMIT in fields:
             request.body = _with_output_limit(request, sale.ask.max_output, self._engine_client.adapter.kind)
         sale.start(self._models_for(offer)[0], bounds, starts_engine=self._is_cold(offer))
-        return InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
+        job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
+        job.expected_prompt, forecast = self.size_of(origin, offer)
+        if NO_LIMIT in fields:
+            job.has_limit = False
+            job.facts = facts._replace(forecast=forecast)
+        return job
 
     async def work(self, message: SignedRequest, response: Response) -> None:
         """Execute accepted work and send the answer in frames."""
@@ -398,7 +411,7 @@ class DelegationServer:
         if sale is None:
             return
         try:
-            job = self._start(sale, request)
+            job = self._start(message.sender, sale, request)
         except BadRequestError as error:
             sale.settle()
             self._free_place(work_id)
@@ -406,6 +419,8 @@ class DelegationServer:
             return
         offer, hold_id = sale.offer, sale.hold_id
         job.engines = self.engines_for(offer)
+        if _has_flag(offer, "doubts_forecast"):
+            self._runner.dispatch(DemandUnknown(job.engines, _DOUBT_S))
         job.cached_tokens = self._runner.view.cached_tokens(offer.id, offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])
@@ -423,8 +438,10 @@ class DelegationServer:
             raise
         finally:
             job.keep_alive = None
+            lengths = self._lengths(message.sender)
+            if job.prompt_tokens:
+                lengths.prompts.record(offer.prompt_tokens, job.prompt_tokens)
             if job.tokens:
-                lengths = self._lengths(message.sender)
                 lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
                 lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
 

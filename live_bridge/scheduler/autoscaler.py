@@ -9,7 +9,7 @@ from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
-from wwwserve.market.action import COMMIT
+from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD
 from wwwserve.market.autoscaler import decide, demand, forecast, make_or_buy, reasons, reserve, state
 from wwwserve.market.autoscaler.reserve_state import Bills
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
@@ -117,6 +117,8 @@ class Autoscaler:
             times = make_or_buy.expected_bills(node)
             return f"buying from peers would cost {times:.1f}x as much as running it (capacity.make_or_buy)"
         reason = decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now)
+        if reason == reasons.HELD and now < engine.unknown_until_s:
+            return "the node does not know yet how long its answers are"
         if reason == reasons.HELD and now < node.keep_until_s:
             return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s"
         if reason == reasons.HELD:
@@ -131,15 +133,21 @@ class Autoscaler:
         return "the market has had no demand yet" if self.awaits_demand else "the policy has not released it"
 
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> None:
-        """Put a decision in force. Until it has seen demand, a provider runs its engines for its own users, as in training."""
+        """Put a decision in force. Until it has seen demand, a provider runs its engines, as in the simulator."""
         if self.awaits_demand or (self.limits.is_provider and now < self._begun_s + FIRST_DEMAND_S):
-            actions = [power.WARM_UP_ACTION] * len(self._engines)
+            actions = [self._warm_up(engine, actions[min(engine.index, len(actions) - 1)]) for engine in self._engines]
         added = [power.START - 1] * (len(self._engines) - len(actions))  # since the policy was asked
         for fleet in self.fleets or [self.all]:
             decide.follow_policy(fleet, [action[COMMIT] for action in actions] + added, now)
         for engine, (accept, forward, commit, *price) in zip(self._engines, actions, strict=False):
             engine.node.paper_rules = 0
             protocol.apply_action(engine.world, SELF, accept, forward, decide.level_in_force(engine.node, commit), now, *price)
+
+    def _warm_up(self, engine: OwnEngine, wanted: Sequence[int]) -> Sequence[int]:
+        """The reserve's mask makes a young market trade. An engine outside the reserve trades as its policy wants."""
+        if not (self.limits.starts_warm and self.limits.reserve_target):
+            return power.WARM_UP_ACTION
+        return (ALL_TIERS, 1, power.START) if engine.node.target else (wanted[ACCEPT], wanted[FORWARD], power.START)
 
     def start_for_new_policy(self, now: float) -> list[on.Command]:
         """Run and hold the engines that a restart would run: the new policy may never start what the old one has released."""
@@ -150,6 +158,14 @@ class Autoscaler:
         for engine in engines:
             decide.keep_after_start(engine.node, self.limits, now)
         return [on.AllStarted("the policy has changed")] if released else []
+
+    def doubt_demand(self, engines: Sequence[OwnEngine], until_s: float) -> None:
+        for engine in engines:
+            engine.unknown_until_s = max(engine.unknown_until_s, until_s)
+            decide.hold(engine.node, until_s)
+            capacity.shorten_memory(engine.node)
+        if fleet := self.fleet_of(engines):
+            capacity.shorten_memory(fleet.demand)
 
     def block_purchases(self, now: float) -> None:
         self._blocked_until_s = now + decide.WITHOUT_PEERS_S
@@ -194,6 +210,8 @@ class Autoscaler:
             if engine.idle_s and engine.node.power != RELEASED:
                 self._release_if_idle(engine, now)
             self.keep_reserve(engine, now)
+            if engine.proven_load:
+                decide.hold(engine.node, now + decide.KEEP_S)
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
         if self.limits.is_provider and not self.limits.reserve_target:
@@ -202,6 +220,8 @@ class Autoscaler:
             decide.relieve_queues(self.all, since_s=now - span_s, now=now)
         for fleet in self.fleets if span_s > 0.0 else ():
             fleet.demand.peers_share = demand.peers_share(fleet, self.sellers(now))
+            proven = sum(self._engines[index].proven_load * fleet.node[index].share for index in fleet.members)
+            fleet.demand.load = max(fleet.demand.load, proven)
             decide.keep_target(fleet, span_s, now)
 
     def keep_reserve(self, engine: OwnEngine, now: float) -> None:

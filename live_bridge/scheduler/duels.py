@@ -27,6 +27,7 @@ class Duels:
         duel = self.ids[k] = self.requests.ids[self.world.duel[k].request]
         self.requests.name(duplicate, duel + DUPLICATE_SUFFIX)
         self.requests.max_tokens[duplicate] = self.requests.max_tokens.get(self.requests.slots[duel], 0)
+        self.requests.priced_prompts[duplicate] = self.requests.priced_prompts.get(self.requests.slots[duel], 0)
         return on.StartDuel(duel, duel + DUPLICATE_SUFFIX)
 
     def drop_duplicate(self, r: int) -> list[on.Command]:
@@ -35,6 +36,7 @@ class Duels:
             return []
         duplicate = self.requests.ids.pop(r)
         del self.requests.slots[duplicate]
+        self.requests.priced_prompts.pop(r, None)
         return [on.CancelDuplicate(duplicate), *self.cancel(r)]
 
     def request_vote(self, r: int, judge: str) -> on.Command:

@@ -26,6 +26,8 @@ from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED
 
 _NO_DEMAND_TPS = 0.01
 _MAX_SESSIONS = 10_000
+_MAX_PROVEN_LOAD = 3.0
+"""A queue also holds the excess of earlier minutes."""
 _USUAL_TOKENS = 500
 """Length of prompt and answer for posted prices, until the engine has seen a request."""
 TIE_BREAK = 1e-6
@@ -57,6 +59,27 @@ class OwnEngine:
         self.is_paused = False  # by its owner, or removed from the settings
         self.down_since_s = 0.0
         self.turn = 0.0  # own requests that counted as its users', over its capacity
+        self.queue_inside = 0  # requests in a lasting queue inside the engine
+        self.unknown_until_s = 0.0  # see DemandUnknown
+
+    @property
+    def tokens_per_s(self) -> float:
+        """The speed of an answer in a usual batch."""
+        return 1.0 / float(decode_s(self.load.profile, *provider.REFERENCE_BATCH))
+
+    @property
+    def proven_load(self) -> float:
+        """The engines like this one that its requests need, as a lasting queue shows; 0 without one."""
+        if not self.queue_inside or not self.load.running or self.load.is_down:
+            return 0.0
+        return min(1.0 + float(self.queue_inside + self.node.queued) / max(int(self.load.record.running), 1), _MAX_PROVEN_LOAD)
+
+    def publish_queue(self, row: membership.Member) -> None:
+        """Raise the demand in its row to the proven load, so that the market's reserve grows."""
+        if load := self.proven_load:
+            for tier, running in enumerate(self.node.tier_running):
+                proven_tps = load * self.node.goodput_tps[tier] * running / len(self.load.running)
+                row.demand_tps[tier] = max(row.demand_tps[tier], proven_tps)
 
     @property
     def has_work(self) -> bool:
@@ -238,6 +261,7 @@ class OwnEngines:
         self.all = [OwnEngine(0, world, load)]
         self.is_plain = True  # there is one engine, which is never released: its world is the node's
         self.siblings_alive = 0  # other engines among the first one's `peers_alive`
+        self.uses_formula = False  # among its own engines, in place of a learned quote
         self._sessions: dict[int, int] = {}  # the engine that has cached a conversation, the most recent last
 
     @property
@@ -279,9 +303,23 @@ class OwnEngines:
         ready = [engine for engine, rank in zip(able, ranks, strict=True) if rank == best]
         chosen = ready[0]
         if len(ready) > 1 and best[0] < placement.IS_DOWN:
-            chosen = min(ready, key=lambda engine: self._bid(record, engine, now))
+            with self._own_quote():
+                chosen = min(ready, key=lambda engine: self._bid(record, engine, now))
         self._mark_warm(record, chosen)
         return chosen
+
+    @contextmanager
+    def _own_quote(self) -> Iterator[None]:
+        """Put the quote in force that compares the node's own engines."""
+        quoter = self.all[0].world.quoter[SELF]
+        former = quoter.weights, quoter.is_learned
+        if self.uses_formula:
+            quoter.weights = [0.0] * len(quotes.WEIGHT_NAMES)
+            quoter.is_learned = 0
+        try:
+            yield
+        finally:
+            quoter.weights, quoter.is_learned = former
 
     def _bid(self, record: Any, engine: OwnEngine, now: float) -> tuple[float, float]:
         engine.load.list_running()
@@ -329,6 +367,7 @@ class OwnEngines:
             capacity.estimate(node, profile)
             provider.fill_heartbeat(engine.row, node, engine.load.record, profile, now, 0)
             capacity.publish(engine.row, node)
+            engine.publish_queue(engine.row)
             engine.row.status = membership.DEAD if engine.load.is_down else membership.ALIVE
         views = [self._view(engine) for engine in self.all]
         for view in views:

@@ -53,6 +53,8 @@ class RequestArrived:
     sequences: int = 1  # that the engine runs for it; its sizes are sums over them
     samples: int = 1  # sequences for each prompt
     is_counted: bool = False  # it arrives again, and has counted as demand before
+    priced_prompt: int = 0  # the estimate from its bytes, which a fixed price covers; 0 = `prompt_tokens`
+    has_limit: bool = True  # otherwise `max_tokens` only sets its price
 
 
 class Details(NamedTuple):
@@ -134,6 +136,7 @@ class QuoteFunctionLoaded:
 
     weights: list[float]
     function: str  # a user's, as user_quote.py names it; empty = the built-in one
+    ranks_own_engines: bool = True  # otherwise the formula does, since the weights were learned among peers
 
 
 @dataclass(slots=True)
@@ -244,6 +247,23 @@ class EngineLoad:
     waiting: int
     kv_usage: float
     engine: int = 0
+
+
+@dataclass(slots=True)
+class EngineQueueing:
+    """The state of an engine's QueueWatch has changed."""
+
+    engine: int
+    waiting: int
+    max_num_seqs: int  # to plan with
+
+
+@dataclass(slots=True)
+class DemandUnknown:
+    """The lengths of the answers are in doubt, so these engines are not released for `hold_s`; none = all."""
+
+    engines: Sequence[int]
+    hold_s: float
 
 
 @dataclass(slots=True)
@@ -379,6 +399,7 @@ class LimitsConfigured:
     counts_request_age: bool = False  # of a peer's request, in offers as in quotes; False = as up to 0.10.0
     always_keeps_reserve: bool = False  # also with one engine that cannot be released; False = as up to 0.10.0
     make_or_buy: bool = False  # as in the provider's record
+    starts_warm: bool = False  # it trades, and publishes its forecasts in full, from the first request; False = as up to 0.12.0
 
 
 @dataclass(slots=True)
@@ -498,7 +519,7 @@ Event = (
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
-    | PaymentBlocked | PeerQuoteKnown
+    | PaymentBlocked | PeerQuoteKnown | EngineQueueing | DemandUnknown
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | EngineRefused | EngineAvoided | Message

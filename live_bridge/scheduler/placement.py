@@ -38,6 +38,11 @@ class Placement:
                 load.read(running, waiting, kv_usage)
                 protocol.admit_to_engine(engine.world, SELF, now)
                 return []
+            case on.EngineQueueing(_, waiting, max_num_seqs):
+                engine.queue_inside = waiting
+                load.profile.max_num_seqs = max_num_seqs
+                load.refresh()
+                protocol.admit_to_engine(engine.world, SELF, now)
             case on.AdmissionDue():
                 for one in self.engines:
                     protocol.admit_to_engine(one.world, SELF, now)

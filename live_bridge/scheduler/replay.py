@@ -84,7 +84,23 @@ def _name_parts_in_placement(scheduler: Scheduler) -> None:
     scheduler.placement.autoscaler = scheduler.autoscaler
 
 
-MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts, 3: _add_make_or_buy, 4: _add_learned_quotes, 5: _name_parts_in_placement}
+def _add_measured_load(scheduler: Scheduler) -> None:
+    scheduler.autoscaler.limits.starts_warm = False
+    scheduler.requests.priced_prompts = {}
+    scheduler.own_engines.uses_formula = False
+    for engine in scheduler.engines:
+        engine.queue_inside = 0
+        engine.unknown_until_s = 0.0
+
+
+MIGRATIONS = {
+    1: upgrade_scheduler,
+    2: _move_into_parts,
+    3: _add_make_or_buy,
+    4: _add_learned_quotes,
+    5: _name_parts_in_placement,
+    6: _add_measured_load,
+}
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)
 

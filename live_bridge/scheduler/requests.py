@@ -52,6 +52,7 @@ class RequestTable:
         self.slots: dict[str, int] = {}  # by request id
         self.ids: dict[int, str] = {}
         self.max_tokens: dict[int, int] = {}  # by slot; 0 = the forecast
+        self.priced_prompts: dict[int, int] = {}  # by slot; 0 = the record's
         self.patient: dict[int, None] = {}  # slots of own requests that are never late
         self.renew_s = math.inf  # when their deadlines are moved next
 
@@ -90,6 +91,7 @@ class RequestTable:
         del self.slots[self.ids.pop(r)]
         self.placement.forget(r)
         self.max_tokens.pop(r, None)
+        self.priced_prompts.pop(r, None)
         self.patient.pop(r, None)
 
     def remove(self, r: int) -> None:
@@ -118,4 +120,4 @@ class RequestTable:
         """Return the credit needed to delegate a request (micro-credits). It covers the longest answer, whatever the forecast."""
         record = self.world.request[r]
         tokens = self.max_tokens.get(r) or record.forecast_tokens
-        return payment.reserve_micro(self.world.terms[0], record.prompt_tokens, tokens, record.tier)
+        return payment.reserve_micro(self.world.terms[0], self.priced_prompts.get(r) or record.prompt_tokens, tokens, record.tier)

@@ -54,18 +54,24 @@ class MarketRouter:
         if event.is_counted:
             protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
             return self._queued(r, now)
-        largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
         if self.autoscaler.fleets:
             self.autoscaler.record_arrival(self.own_engines.able(event.engines), record)
         if self.own_engines.is_single:
-            provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
+            self._record_demand(self.node, event)
             protocol.receive_request(self.world, SELF, r, now)
             return self._queued(r, now)
         origin = self.own_engines.origin(self.own_engines.able(event.engines)).node
-        provider.record_arrival(origin, min(size[0], largest), min(size[1], largest), tier)
+        self._record_demand(origin, event)
         capacity.record_shape(origin, record)
         protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
         return self._queued(r, now)
+
+    def _record_demand(self, node: provider.Provider, event: on.RequestArrived) -> None:
+        largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
+        output = min(event.forecast_tokens, largest)
+        if self.autoscaler.limits.starts_warm and node.tier_output[event.tier] == provider.INITIAL_OUTPUT_TOKENS:
+            node.tier_output[event.tier] = float(output)
+        provider.record_arrival(node, min(event.prompt_tokens, largest), output, event.tier)
 
     def quotes_received(self, r: int, costs: Sequence[float | None], now: float) -> list[on.Command]:
         record = self.world.request[r]

@@ -131,6 +131,9 @@ class Scheduler:
                 quoter = self.world.quoter[SELF]
                 quoter.weights, quoter.function = weights, NamedQuote(function) if function else 0
                 quoter.is_learned = int(QuoteFunction(tuple(weights)).is_learned)
+                self.own_engines.uses_formula = not event.ranks_own_engines
+            case on.DemandUnknown(engines, hold_s):
+                self.autoscaler.doubt_demand(self.own_engines.able(engines), now + hold_s)
             case on.OfferReceived():
                 out += self.hosting.consider(event, now)
             case on.WorkReceived():
@@ -250,7 +253,9 @@ class Scheduler:
         tier, size = event.tier, (event.prompt_tokens, event.forecast_tokens)
         r = self.requests.open(event.request, SELF, tier, size, now, self.config.slo_s[tier])
         record = self.world.request[r]
-        self.requests.max_tokens[r] = record.max_tokens = event.max_tokens
+        self.requests.max_tokens[r] = event.max_tokens
+        self.requests.priced_prompts[r] = event.priced_prompt
+        record.max_tokens = event.max_tokens if event.has_limit else event.sequences * self.world.net[0].max_prompt
         record.extra_sequences = event.sequences - 1
         record.extra_samples = event.samples - 1
         record.ttft_slo_s, record.tpot_slo_s = self.config.ttft_s[tier], self.config.tpot_s[tier]
@@ -437,6 +442,7 @@ class Scheduler:
         before = set(self.peers.with_status(membership.DEAD))
         partner = protocol.begin_gossip(w, SELF, now)
         if self.own_engines.is_single:
+            self.engines[0].publish_queue(w.row[SELF])
             protocol.end_gossip(w, SELF, now)
         else:
             for row in w.row[1:]:

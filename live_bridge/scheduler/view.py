@@ -13,7 +13,6 @@ from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import payment, protocol
 from wwwserve.market.action import MASK_SIZE, TIERS
-from wwwserve.market.forecast import forecast_output
 from wwwserve.market.membership import Member
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.provider import RELEASED, SERVING, has_place
@@ -99,9 +98,6 @@ class SchedulerView:
         """Return the tokens that the engine's measured pace has given a running request; 0 without admission control."""
         slot = self._scheduler.slots.get(request)
         return 0 if slot is None else int(self._scheduler.world.request[slot].decoded)
-
-    def forecast_tokens(self, tier: int, max_tokens: int) -> int:
-        return int(forecast_output(self._scheduler.node, tier, max_tokens))
 
     def is_at_risk(self, request: str) -> bool:
         return self._scheduler.market_router.is_at_risk(self._scheduler.slots[request])

@@ -14,8 +14,12 @@ SURVEY_S = 5.0
 _SHORT_PROMPT = 64
 _TRUSTED = 8
 """Answers from which a mean replaces the coarser one."""
+_SEVERAL = 4
+"""Fewer long answers are outliers, and no change of the traffic."""
 _OUTGROWN = 4
 """Multiple of their mean that running answers can average before it is in doubt: long answers run for longer."""
+_EVIDENCE_S = 600.0
+"""Time for which an ended answer counts against the running ones."""
 
 
 class AnswerLengths:
@@ -23,6 +27,8 @@ class AnswerLengths:
 
     count: int  # that have ended
     mean: float
+    ended_tokens: float  # fades
+    outgrowing: int  # most running answers since they came to outweigh the ended ones; 0 = they do not, and the mean is known
     running: int  # at the latest survey, of those that may exceed their forecast
     running_tokens: float  # that these had then
 
@@ -41,24 +47,16 @@ def prompt_class(tokens: int) -> int:
 
 
 @jit
-def _evidence(lengths: AnswerLengths) -> int:
-    """The ended answers that count against the running ones."""
-    return min(lengths.count, REMEMBERED + _OUTGROWN * lengths.running)
-
-
-@jit
-def is_unknown(lengths: AnswerLengths) -> bool:
-    """Whether most of the tokens that the class has shown belong to answers that still run."""
-    return lengths.running_tokens > _evidence(lengths) * lengths.mean
+def _with_running(lengths: AnswerLengths, mean: float, ended: int, at_least: float) -> float:
+    """The mean once the running answers have ended: on average, they are half done."""
+    eventual = max(2.0 * lengths.running_tokens / max(lengths.running, 1), mean, at_least)
+    return mean + (eventual - mean) * lengths.running / max(lengths.running + ended, 1)
 
 
 @jit
 def _refine(lengths: AnswerLengths, coarser: float, trusted: int) -> float:
     mean = coarser + min(lengths.count / trusted, 1.0) * (lengths.mean - coarser)
-    if not is_unknown(lengths):
-        return mean
-    eventual = max(2.0 * lengths.running_tokens / lengths.running, mean, coarser)  # on average, a running answer is half done
-    return mean + (eventual - mean) * lengths.running / (lengths.running + max(_evidence(lengths), trusted))
+    return _with_running(lengths, mean, max(lengths.count, trusted), coarser) if lengths.outgrowing > 0 else mean
 
 
 @jit
@@ -78,6 +76,23 @@ def record_running(classes: Classes, tokens: float) -> None:
 
 
 @jit
+def end_survey(lengths: AnswerLengths) -> None:
+    """Judge a class by its running answers. When they outgrow its mean, the traffic has changed, and learning starts again."""
+    if lengths.running == 0:
+        lengths.outgrowing = 0
+        return
+    kept = min(lengths.ended_tokens, (REMEMBERED + _OUTGROWN * lengths.running) * lengths.mean)
+    lengths.ended_tokens = max(lengths.ended_tokens * (1.0 - SURVEY_S / _EVIDENCE_S), kept)
+    if lengths.running_tokens > lengths.ended_tokens:
+        if lengths.outgrowing < _SEVERAL <= lengths.running:
+            lengths.count = min(lengths.count, _TRUSTED)
+        lengths.outgrowing = max(lengths.outgrowing, lengths.running)
+    elif lengths.outgrowing > 0:
+        lengths.mean = _with_running(lengths, lengths.mean, lengths.count, 0.0)
+        lengths.outgrowing = 0
+
+
+@jit
 def record_answer(classes: Classes, tokens: int, limit: int) -> None:
     """Move the means by the error of the capped forecast, so that a low limit does not count twice."""
     expected = INITIAL_OUTPUT_TOKENS
@@ -87,5 +102,6 @@ def record_answer(classes: Classes, tokens: int, limit: int) -> None:
         if 0 < limit <= min(tokens, expected):  # it says nothing about longer answers
             continue
         lengths.count += 1
+        lengths.ended_tokens += tokens
         weight = max(2.0 / (lengths.count + 1), 1.0 / (REMEMBERED + lengths.running))  # the first to end are the least typical
         lengths.mean += weight * (tokens - (min(lengths.mean, limit) if limit > 0 else lengths.mean))

@@ -45,6 +45,13 @@ def record_shape(node: Shapes, request: Request) -> None:
 
 
 @jit
+def shorten_memory(shapes: Shapes) -> None:
+    """Let the averages follow forecasts that are still changing."""
+    for tier in range(TIERS):
+        shapes.shape_count[tier] = min(shapes.shape_count[tier], SHAPE_REQUESTS // 10)
+
+
+@jit
 def largest_batch(profile: EngineProfile, prompt: float, own_prefill_s: float, output: float, budget_s: float) -> float:
     """The most such requests, at least one, that fit the KV cache together and end within `budget_s`."""
     each_s = own_prefill_s + output * (profile.token_s + profile.sequence_s + profile.kv_read_s * (prompt + 0.5 * output))

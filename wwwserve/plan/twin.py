@@ -130,6 +130,7 @@ def write_scenario(folder: Path, fleet: Fleet, requests: Requests, span_s: float
         "decision_interval_s": INTERVAL_S,
         "engine_jitter": engine_jitter,
         "duel_slots": 8,
+        "size_estimator": True,
         "front_door": asdict(fleet.front_door),
         "limits": fleet.admission_limits,
         "workloads": _workloads(fleet, requests, tiers),

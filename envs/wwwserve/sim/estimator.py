@@ -1,7 +1,7 @@
 """Gives simulated providers a node's forecasts of answer lengths (`env.size_estimator`). Each workload is an application."""
 
 from wwwserve.envs.sim.state import SimRequest, SimTables
-from wwwserve.market import answer_lengths, engine_model
+from wwwserve.market import answer_lengths, capacity, engine_model
 from wwwserve.market.action import TIERS
 from wwwserve.market.answer_lengths import PROMPT_CLASSES, SURVEY_S
 from wwwserve.market.autoscaler import decide
@@ -34,8 +34,8 @@ def classes_of(world: SimTables, origin: int, request: SimRequest) -> answer_len
 def reset(world: SimTables, network: int) -> None:
     for row in _rows_of(world, network):
         lengths = world.answers[row]
-        lengths.count = lengths.running = 0
-        lengths.mean = lengths.running_tokens = 0.0
+        lengths.count = lengths.running = lengths.outgrowing = 0
+        lengths.mean = lengths.ended_tokens = lengths.running_tokens = 0.0
 
 
 @jit
@@ -50,11 +50,27 @@ def survey(world: SimTables, network: int, now: float) -> None:
     providers = range(network * setting.providers, network * setting.providers + world.net[network].present)
     for host in providers:
         _count_running(world, host, now)
+    for row in _rows_of(world, network):
+        answer_lengths.end_survey(world.answers[row])
     for index in providers:
-        if setting.front_door == 1 or world.node[index].target > 0.0:
-            for tier in range(TIERS):
-                if answer_lengths.is_unknown(world.answers[_first_row(world, index) + tier]):
-                    decide.hold(world.node[index], now + SURVEY_S + setting.tick_s)
+        if (setting.front_door == 1 or world.node[index].target > 0.0) and _is_demand_unknown(world, index):
+            decide.hold(world.node[index], now + SURVEY_S + setting.tick_s)
+            capacity.shorten_memory(world.node[index])
+            capacity.shorten_memory(world.fleet[network])
+
+
+@jit
+def _is_demand_unknown(world: SimTables, index: int) -> bool:
+    """Whether a provider doubts its own forecasts, or a buyer whose work it runs has said so of theirs."""
+    for tier in range(TIERS):
+        if world.answers[_first_row(world, index) + tier].outgrowing > 0:
+            return True
+    engine = world.engine[index]
+    for position in range(engine.running):
+        request = world.request[engine.heap[position]]
+        if world.answers[_first_row(world, request.origin) + request.tier].outgrowing > 0:
+            return True
+    return False
 
 
 @jit

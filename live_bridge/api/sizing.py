@@ -1,0 +1,107 @@
+"""Connects the estimator of request sizes to a node's requests, its scheduler and its data folder."""
+
+import logging
+import math
+import time
+from contextlib import suppress
+from hashlib import blake2b
+from pathlib import Path
+
+import orjson
+
+from live_bridge.api.auth import api_key_in
+from live_bridge.engine.client import EngineClient
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import MOST_TOKENS, TOKENIZING, RequestInfo
+from live_bridge.execution.sizes import Size, SizeEstimator, Source
+from live_bridge.http.types import Request
+from live_bridge.identity import Identity
+from live_bridge.private_files import write_private
+from live_bridge.scheduler.events import DemandUnknown
+from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.market.answer_lengths import SURVEY_S
+
+LOG = logging.getLogger(__name__)
+FILE = "request_sizes.json"
+_MAX_PEER_SPEED = 300.0
+"""Tokens per s and choice."""
+
+
+class RequestSizer:
+    def __init__(self, runner: SchedulerRunner, engine_client: EngineClient) -> None:
+        self.estimator = SizeEstimator()
+        self._runner = runner
+        self._engine_client = engine_client
+        self._secret = b""
+        self._path: Path | None = None
+        self._has_news = False
+
+    def load(self, data_dir: Path, identity: Identity) -> None:
+        """Applications are named by a keyed hash, so that the file does not help to guess an API key."""
+        self._secret = identity.sign("wwwserve/1/applications", b"")
+        self._path = data_dir / FILE
+        try:
+            if self._path.exists():
+                self.estimator = SizeEstimator.from_json(orjson.loads(self._path.read_bytes())["classes"])
+        except (OSError, ValueError, TypeError, KeyError, AttributeError) as error:
+            LOG.warning("%s: cannot be read (%s), so the sizes of requests are learned again", self._path, error)
+
+    async def save(self) -> None:
+        if self._path and self._has_news:
+            with suppress(OSError):  # the next call tries again
+                write_private(self._path, orjson.dumps({"classes": self.estimator.to_json()}).decode())
+                self._has_news = False
+
+    def expect(self, request: Request, facts: RequestInfo, model: str) -> Size:
+        """`facts.most` is 0 for a request without a limit."""
+        client = request.path.encode() + (api_key_in(request.headers) or b"")
+        source = Source(model, facts.tier, blake2b(client, key=self._secret, digest_size=6).hexdigest())
+        return self.estimator.expect(source, facts.prompt, math.ceil(facts.most / facts.choices) or None)
+
+    def record(self, job: InFlightRequest) -> tuple[int, int]:
+        """Learn from a request that has ended. Return the counts of its prompt and its whole answer; 0 = unknown."""
+        attempt = job.attempt
+        was_resumed = sum(one.is_answered for one in job.attempts) > 1
+        if job.size is None or not job.attempts or was_resumed or job.path in TOKENIZING:
+            return 0, 0
+        tokens = self._tokens_of_peer(job) if job.executor else self._tokens(job)
+        each = min(math.ceil(tokens / job.facts.choices), job.own_context or MOST_TOKENS)
+        self.estimator.record(job.size, attempt.prompt_tokens, each, self._executed_s(job), is_complete=attempt.is_served)
+        self._has_news = True
+        return attempt.prompt_tokens, tokens if attempt.is_served else 0
+
+    async def survey(self) -> None:
+        """Count the running answers, and hold the engines for which they leave the demand unknown."""
+        running = [
+            (job, job.size)
+            for job in self._runner.jobs.values()
+            if job.size and job.size.answer != job.size.limit and not job.facts.states_length and _is_executing(job)
+        ]
+        self.estimator.survey((size, self._progress(job, size)) for job, size in running)
+        if not self._runner.view.has_one_fixed_engine():
+            for engines in sorted({tuple(job.engines) for job, size in running if size.is_unknown and not job.only_at}):
+                self._runner.dispatch(DemandUnknown(engines, 1.5 * SURVEY_S))
+
+    def _executed_s(self, job: InFlightRequest) -> float:
+        return (time.monotonic() - job.attempt.started_s) * self._runner.clock.time_scale
+
+    def _tokens(self, job: InFlightRequest) -> int:
+        """A stream that has not had its `usage` has only counted its events."""
+        return self._engine_client.engines.engine_of(job).progress.tokens(job) if job.facts.stream else job.tokens
+
+    def _tokens_of_peer(self, job: InFlightRequest) -> int:
+        """A peer can claim any count. Hidden reasoning has no text, but it takes time."""
+        possible = _MAX_PEER_SPEED * self._executed_s(job) * job.facts.choices
+        return min(job.attempt.claimed_tokens, max(job.attempt.evident_tokens, round(possible)))
+
+    def _progress(self, job: InFlightRequest, size: Size) -> float:
+        """Estimate the tokens of one choice so far: by its time, unless a stream of an own engine shows them."""
+        if job.facts.stream and not (job.executor or job.may_hide_tokens):
+            return self._tokens(job) / job.facts.choices
+        view = self._runner.view
+        tokens = self._executed_s(job) * min(size.tokens_per_s, view.engine(job.engine).tokens_per_s)
+        return min(tokens, size.limit or job.own_context or view.max_context_tokens())
+
+
+def _is_executing(job: InFlightRequest) -> bool:
+    return bool(job.attempt.started_s) and job.attempt.failure is None
