@@ -34,13 +34,15 @@ class EngineLoad(NamedTuple):
 
 
 class LoadWithPrompts(EngineLoad):
-    """The reading of an engine whose `tokens` include prompts."""
+    """The reading of an engine that counts the tokens of prompts."""
 
-    prompt_tokens = 0.0
+    prompt_tokens = 0.0  # among `tokens`
+    cache_queries: float | None = None  # looked up in the prefix cache
+    cache_hits = 0.0
 
     def _replace(self, **changes: Any) -> "LoadWithPrompts":
         load = LoadWithPrompts(**self._asdict() | changes)
-        load.prompt_tokens = self.prompt_tokens
+        vars(load).update(vars(self))
         return load
 
 
@@ -107,7 +109,7 @@ class Vllm(Adapter):
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         page = MetricsPage(text, url, "(vLLM 0.32 exports it); is this a vLLM server?")
         awake = [one.value for one in page.samples("vllm:engine_sleep_state") if one.labels.get("sleep_state") == "awake"]
-        return EngineLoad(
+        load = LoadWithPrompts(
             running=page.count("vllm:num_requests_running"),
             waiting=page.count("vllm:num_requests_waiting"),
             usage=page.share("vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc"),
@@ -116,6 +118,9 @@ class Vllm(Adapter):
             tokens=page.total("vllm:generation_tokens_total"),
             asleep=bool(awake) and not any(awake),
         )
+        load.cache_queries = page.total("vllm:prefix_cache_queries_total")
+        load.cache_hits = sum(page.total(f"vllm:{cache}_cache_hits_total") or 0.0 for cache in ("prefix", "external_prefix"))
+        return load
 
     def _kv_blocks(self, page: MetricsPage, url: str) -> int | None:
         by_engine, infos = {}, page.samples(CACHE)
@@ -154,7 +159,9 @@ class Sglang(Adapter):
             read_s=now_s,
             tokens=page.total(counter),
         )
-        load.prompt_tokens = sum(one.value for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill"))
+        prefills = [one for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill")]
+        load.cache_queries = load.prompt_tokens = sum(one.value for one in prefills)
+        load.cache_hits = sum(one.value for one in prefills if one.labels["mode"] == "prefill_cache")
         return load
 
 

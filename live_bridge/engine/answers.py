@@ -55,8 +55,7 @@ async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, resp
         raise error
     attempt.first_s = now()
     attempt.prompt_tokens, attempt.tokens = token_counts(body)
-    if job.sink is None:  # a peer pays for it
-        attempt.reported_cached = cached_tokens(body)
+    attempt.reported_cached = cached_tokens(body)
     if job.keep is not None:
         job.keep += body
     await sink.whole(*response)

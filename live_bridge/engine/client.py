@@ -12,6 +12,7 @@ from typing import Any
 from live_bridge.engine.adapters import Adapter
 from live_bridge.engine.answers import read_answer
 from live_bridge.engine.attempt_loop import AttemptLoop
+from live_bridge.engine.cache_hits import cached_part
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.speed import Served
@@ -233,6 +234,7 @@ class EngineClient:
         engine.in_flight += 1
         engine.requests += 1
         try:
+            engine.on_request()
             await (self._send_in_turn if engine.shared_cache_tokens else self._send)(engine, job, sink, now)
         except HttpError as error:
             attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR, f"engine: {error}")
@@ -312,8 +314,8 @@ def _record_speed(engine: EngineMonitor, job: InFlightRequest, start_s: float, n
     attempt = job.attempt
     if attempt.outcome not in (REJECTED, FAILED_BEFORE_OUTPUT):
         is_whole = attempt.outcome == SUCCESS and job.facts.choices == 1
-        size = attempt.prompt_tokens or job.facts.prompt, attempt.tokens
-        served = Served(start_s, now_s, *size, is_whole, engine.first_token_s(job), job.cached_tokens)
+        size = attempt.prompt_tokens or job.expected_prompt, attempt.tokens
+        served = Served(start_s, now_s, *size, is_whole, engine.first_token_s(job), cached_part(job, size[0]))
         engine.served.extend(served.split(job.facts.choices, job.samples))
         if is_whole:
             engine.progress.learn(job)

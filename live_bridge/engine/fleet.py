@@ -28,7 +28,7 @@ from live_bridge.engine.billing import Bill
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
-from live_bridge.engine.learner import ProfileLearner, learns
+from live_bridge.engine.learner import ProfileLearner
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.periodic import cancel_all, every
@@ -39,6 +39,7 @@ from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
+from live_bridge.observability.forecasts import Comparison
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.training_terms import DEFAULT_RATE
@@ -74,6 +75,7 @@ class EngineManager:
         self._description = DescriptionFile(Path(node.settings.data_dir))
         self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self._tell)
         self._told: dict[int, on.EngineConfigured] = {}
+        self._speeds: dict[EngineController, Comparison] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
         self._is_open = False
@@ -186,10 +188,9 @@ class EngineManager:
             engine.start_for_models()
         for engine in added:
             engine.step()
-            works = [engine.run]  # it runs forever, and is restarted after an error
-            if learns(engine.driver.settings):
-                works.append(ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s).learn)
-            for work in works:
+            learner = ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s)
+            self._speeds[engine] = learner.comparison
+            for work in (engine.run, learner.learn):  # the first runs forever, and is restarted after an error
                 task = asyncio.create_task(every(self._runner, settings.tick_s, work, self._failed))
                 self._exits[engine].push_async_callback(cancel_all, [task])
 
@@ -241,6 +242,7 @@ class EngineManager:
             self._tell(f"engine {engine.settings.label} is added")
         for engine in leaving:
             self.engines.remove(engine)
+            self._speeds.pop(engine, None)
             self._node.spawn(self._remove(engine))
         self._run(added, fresh)
         await read_models()
@@ -318,6 +320,7 @@ class EngineManager:
         for engine in [*self._exits]:
             engine.count()
         self.describe()
+        self._report_hits()
         self._check_target()
         self._check_objectives()
         self._reserve.tick(self._providers())
@@ -325,6 +328,15 @@ class EngineManager:
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
         self._description.save()
+
+    def _report_hits(self) -> None:
+        """Replicas get one share of cache hits: it belongs to their traffic, and a released one measures none."""
+        for engine in self.engines:
+            replicas = [one for one in self.engines if one.provider.models == engine.provider.models]
+            weights = [one.provider.node.experience + 1e-9 for one in replicas]
+            share = round(statistics.fmean([one.monitor.hit_share for one in replicas], weights), 2)
+            if share != engine.provider.node.hit_share:
+                self._runner.dispatch(on.CacheMeasured(engine.monitor.index, share))
 
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""
@@ -393,6 +405,7 @@ class EngineManager:
             engine.count()
         return {
             "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in self.engines],
+            "forecasts": [row for engine, speed in self._speeds.items() for row in speed.report(engine.settings.label)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
             "capacity": view.capacity([*self._providers().values()], self._reserve.fallback),

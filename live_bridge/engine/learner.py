@@ -3,17 +3,23 @@
 import asyncio
 import logging
 import math
+from collections import deque
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from statistics import median_low
 
+import numpy as np
 import yaml
 
-from live_bridge.config import NodeSettings, engine_profile, load_profile
+from live_bridge.config import NodeSettings, defaults, engine_profile, load_profile
+from live_bridge.engine.cache_hits import CacheHits, cached_part
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.speed import COSTS, Served, fit
+from live_bridge.engine.speed import COSTS, Floats, Served, Surprise, Timeline, as_rows, fit, since_change
+from live_bridge.observability.forecasts import SPEED, Comparison
 from live_bridge.scheduler.events import EngineMeasured
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.conf import ConfigError
+from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.pacing import prompt_scale
 from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
@@ -23,6 +29,12 @@ FILE = "engine_profile.yaml"
 _NO_START = "; start_s is assumed, since the node has not started this engine"
 SETTLED, SETTLED_S = 200, 10.0
 """From this many requests on, fits are this many seconds apart. These are wall-clock seconds, since a fit costs CPU time."""
+TRIAL_S, _TRIAL_BACKOFF = 60.0, 0.4
+"""A slow engine gets a trial once it has idled for this long, and for this share of the time for which it has been slow."""
+_SLOW = 1.25
+_SURPRISES = 2048
+_FIXED_ADVICE = "set engine.learn_profile=true, or measure its engine.profile with `live_bridge calibrate`"
+_LEARNED_ADVICE = "check whether its GPU is throttled or shared, or whether clients bypass the node"
 
 
 def learns(settings: NodeSettings) -> bool:
@@ -44,7 +56,14 @@ def saved(settings: NodeSettings) -> EngineProfile | None:
     return profile if profile and profile.source.removesuffix(_NO_START) == source_of(settings) else None
 
 
+def _usual_s(profile: EngineProfile) -> float:
+    """The time of a request with 500 tokens in prompt and answer, on an idle engine."""
+    return float(prefill_s(profile, 0, 500) + 500 * decode_s(profile, 1, 750))
+
+
 class ProfileLearner:
+    """Follows one engine. If the settings fix its profile, it only compares."""
+
     def __init__(
         self,
         settings: NodeSettings,
@@ -56,29 +75,111 @@ class ProfileLearner:
         self._terms = terms
         self._runner, self._engines, self._path = runner, engines, settings.engine_file(FILE)
         self._guess = replace(engine_profile(settings.engine), source=source_of(settings))
-        self._fitted_s = -math.inf
-        if former := saved(settings):
+        self._learns = learns(settings)
+        self.comparison = Comparison(SPEED, _LEARNED_ADVICE if self._learns else _FIXED_ADVICE)
+        self._hits = CacheHits()
+        self._surprises: deque[Surprise] = deque(maxlen=_SURPRISES)
+        self._fitted_s = self._compared_s = self._changed_s = -math.inf
+        self._has_fitted = self._is_on_trial = False
+        # the speed that a slow engine may return to
+        self._healthy = None if settings.engine.profile == defaults()["engine"]["profile"] else self._guess
+        self._slowed_s = runner.clock.now()
+        if self._learns and (former := saved(settings)):
             self._guess = replace(self._guess, **{name: getattr(former, name) for name in COSTS})
             self._tell(self._guess)
+        self._profile = self._guess
+        for engine in engines:
+            engine.on_request = self._end_trial
 
     async def learn(self) -> None:
-        """Fit the profile again if requests have ended since the last time."""
+        """Compare the requests that have ended since the last time with their forecast, and fit the profile again."""
         engine = max(self._engines, key=lambda one: one.served[-1].end_s if one.served else -math.inf)
         ended, now = engine.served, self._runner.clock.now()
-        is_recent = self._runner.clock.to_wall_seconds(now - self._fitted_s) < SETTLED_S
-        if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and is_recent):
+        self._hits.read(engine.load())
+        if not ended or ended[-1].end_s <= self._compared_s:
+            self._offer_trial(engine, now)
             return
+        is_recent = self._runner.clock.to_wall_seconds(now - self._fitted_s) < SETTLED_S
+        if self._hits.read_s <= self._compared_s or (is_recent and (len(ended) >= SETTLED or not self._learns)):
+            return
+        rows = self._rows(engine, now)
+        since_s = max(ended[0].end_s if len(ended) == ended.maxlen else -math.inf, self._hits.since_s)
+        surprises = self._compare(rows, since_s)
+        self._compared_s = min(now, self._hits.read_s)
         self._fitted_s = now
+        if not (surprises and self._learns):
+            return
+        has_changed = self._has_fitted and self._detect_change(surprises, now)
+        if profile := await asyncio.to_thread(fit, self._guess, rows, max(since_s, self._changed_s)):
+            self._profile, self._has_fitted = profile, True
+            self._tell(profile, has_changed=has_changed)
+            await self._keep(profile, engine)
+
+    def _rows(self, engine: EngineMonitor, now: float) -> Floats:
+        """Return the ended and the running requests, with the cache hits that only the engine's metrics show."""
         scale = prompt_scale(self._runner.view.engine(engine.index).node) if engine.executions else 1.0
         running: list[Served] = []
         for job, one in engine.executions.items():
-            size = round(scale * job.facts.prompt), engine.progress.tokens(job)
-            running += Served(one.start_s, now, *size, False, 0.0, job.cached_tokens).split(job.facts.choices, job.samples)
-        since_s = ended[0].end_s if len(ended) == ended.maxlen else -math.inf
-        profile = await asyncio.to_thread(fit, self._guess, [*ended, *running], since_s)
-        if profile is None:
-            return
-        self._tell(profile)
+            size = round(scale * job.expected_prompt), engine.progress.tokens(job)
+            cached = cached_part(job, size[0])
+            if not cached and not one.start_s <= self._hits.read_s < math.inf:  # neither usage nor metrics have told yet
+                cached = round(engine.hit_share * size[0])
+            served = Served(one.start_s, now, *size, False, engine.first_token_s(job), cached)
+            running += served.split(job.facts.choices, job.samples)
+        rows = as_rows([*engine.served, *running])
+        self._hits.attribute(rows)
+        _, end, prompt, _, whole, _, cached = rows.T
+        whole[end > self._hits.read_s] = 0.0  # until the next reading
+        latest = np.flatnonzero(whole)[-SETTLED:]
+        engine.hit_share = round(float(cached[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
+        return rows
+
+    def _compare(self, rows: Floats, since_s: float) -> list[Surprise]:
+        """Record the new answers, which the profile has not been fitted to."""
+        timeline = Timeline(rows, since_s)
+        start, end, _, output, _, first, _ = rows.T
+        table = np.column_stack([end, start, first, timeline.span, output, *timeline.forecast(self._profile)])
+        table = table[timeline.known & (end > self._compared_s)]
+        surprises = []
+        for end_s, start_s, first_s, measured_s, tokens, to_first_s, to_end_s in sorted(table.tolist()):
+            self.comparison.add(end_s, to_end_s, measured_s, tokens)
+            ratio = measured_s / to_end_s
+            if first_s > start_s and to_end_s > 2.0 * to_first_s:  # a stream that only waited for a place shows no slowdown
+                ratio = min(ratio, max((end_s - first_s) / (to_end_s - to_first_s), 1.0))
+            surprises.append(Surprise(start_s, end_s, math.log(ratio), self._profile))
+        return surprises
+
+    def _detect_change(self, surprises: list[Surprise], now: float) -> bool:
+        """After a change of speed, earlier answers count only through the proportions of the costs that they have shown."""
+        self._surprises.extend(one for one in surprises if one.start_s >= self._changed_s)
+        latest = since_change(self._surprises)
+        if latest:
+            self._guess, self._changed_s = latest[0].profile, median_low(one.start_s for one in latest)
+            self._surprises.clear()
+            if not self._is_slow(self._guess):
+                self._healthy = self._guess
+            self._slowed_s = now
+        return bool(latest)
+
+    def _is_slow(self, profile: EngineProfile) -> bool:
+        return self._healthy is not None and _usual_s(profile) > _SLOW * _usual_s(self._healthy)
+
+    def _offer_trial(self, engine: EngineMonitor, now: float) -> None:
+        """Let a slow engine that gets no work bid at its former speed for one request: only an answer can show a recovery."""
+        if not engine.is_in_service:
+            self._end_trial()
+        elif self._healthy and not (self._is_on_trial or engine.executions):
+            used_s = engine.served[-1].end_s if engine.served else self._slowed_s
+            if now - used_s >= max(TRIAL_S, _TRIAL_BACKOFF * (used_s - self._slowed_s)) and self._is_slow(self._profile):
+                self._is_on_trial = True
+                self._tell(self._healthy, has_changed=True)
+
+    def _end_trial(self) -> None:
+        if self._is_on_trial:
+            self._is_on_trial = False
+            self._tell(self._profile, has_changed=True)
+
+    async def _keep(self, profile: EngineProfile, engine: EngineMonitor) -> None:
         if (load := engine.load()) and load.kv_blocks:
             profile = replace(profile, kv_blocks=min(max(load.kv_blocks, 8), 10_000_000))
             profile = replace(profile, max_num_seqs=load.max_num_seqs or profile.max_num_seqs)
@@ -86,9 +187,9 @@ class ProfileLearner:
         profile = replace(profile, cost_per_hour=min(cost_per_hour, 1e6), start_s=start_s or profile.start_s)
         await asyncio.to_thread(self._save, profile if start_s else replace(profile, source=profile.source + _NO_START))
 
-    def _tell(self, profile: EngineProfile) -> None:
+    def _tell(self, profile: EngineProfile, *, has_changed: bool = False) -> None:
         for engine in self._engines:
-            self._runner.dispatch(EngineMeasured({name: getattr(profile, name) for name in COSTS}, engine.index))
+            self._runner.dispatch(EngineMeasured({name: getattr(profile, name) for name in COSTS}, engine.index, has_changed))
 
     def _save(self, profile: EngineProfile) -> None:
         seqs, tokens = min(profile.max_num_seqs, MAX_BATCH), max(profile.max_num_batched_tokens, MAX_BATCH)  # as the simulator can

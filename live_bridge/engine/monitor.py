@@ -129,6 +129,9 @@ class EngineMonitor:
         self.executions: dict[InFlightRequest, Execution] = {}
         """Requests that it is executing, and their tasks."""
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
+        self.hit_share = 0.0
+        """Share of its latest prompts' tokens that were cached."""
+        self.on_request: Callable[[], None] = lambda: None
         self.faults: list[EngineFault] = []
         self.progress = StreamProgress()
         self._use(ADAPTERS[kind])

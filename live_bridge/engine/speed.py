@@ -29,11 +29,18 @@ INDEPENDENT = 50
 """Requests of a batch share their errors, so any number of them counts as at most this many."""
 TOLERANCE = 0.05
 """A measured profile stays while a fit changes its latencies by less. Otherwise noise would keep reordering equal engines."""
+CACHED_SHARE = 1 / 3
+"""A prompt of which more is cached teaches nothing about prefill: a small error in its hits is a large one in the rest."""
+CHANGES = ((1, 45.0, -0.5, np.inf), (3, 20.0, -0.6, 0.6), (6, 20.0, -0.25, 0.25), (40, 120.0, -0.08, 0.08))
+"""The speed has changed if, of at least so many answers and seconds, three quarters have errors below, or above, these limits.
+
+One answer can show a recovery, but no slowdown: its client may have read slowly.
+"""
 STEPS, DELTA = 8, 1e-3
 
 
 class Served(NamedTuple):
-    """A request in the engine. Incomplete answers and cached prompts only count as load on the others."""
+    """A request in the engine. Incomplete answers only count as load on the others."""
 
     start_s: float
     end_s: float
@@ -41,7 +48,7 @@ class Served(NamedTuple):
     output_tokens: int
     is_whole: bool  # it got one complete answer
     first_s: float = 0.0  # time of the first token of a stream; 0 = unknown
-    cached_tokens: int = 0  # believed to need no prefill
+    cached_tokens: int = 0  # reported or believed to need no prefill
 
     def split(self, choices: int, samples: int) -> list["Served"]:
         """Return one for each sequence that the engine runs; the `samples` of a prompt share its prefill."""
@@ -53,24 +60,80 @@ class Served(NamedTuple):
         return [further if index % samples else first for index in range(min(choices, MAX_BATCH))]
 
 
-def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf) -> EngineProfile | None:
+def as_rows(served: Sequence[Served] | Floats) -> Floats:
+    """Return an array with the columns of Served, in the order of starts."""
+    rows = np.array(served, np.float64).reshape(-1, len(Served._fields))
+    rows[:, -1] = np.minimum(rows[:, -1], rows[:, 2])
+    return rows[np.argsort(rows[:, 0], kind="stable")]
+
+
+class Timeline:
+    """Requests that have shared an engine. `known` marks the complete answers among them that started at `since_s` or later."""
+
+    def __init__(self, rows: Floats, since_s: float) -> None:
+        self._rows = rows
+        start, end, prompt, output, whole, first, cached = rows.T
+        known = self.known = (whole > 0.0) & (output > 0.0) & (start >= since_s)
+        span = self.span = np.maximum(end - start, 1e-4)
+        self.is_cached = cached > CACHED_SHARE * prompt
+        # behind another prompt, a stream may wait for a place
+        self.streamed = known & ~self.is_cached & (first > start) & (_latest_before(first) <= start)
+        paced = np.minimum(span / np.median(span[known] / output[known]), output[known].max()) if known.any() else output
+        held = prompt + 0.5 * np.where(output > 0.0, output, paced)
+        self._batch, self._kv_tokens = (_overlap(start, start + span, weight) / span for weight in (np.ones_like(span), held))
+        self._finds_busy = _latest_before(start + span) > start
+        self._last_joined = np.searchsorted(start, start + span) - 1
+
+    def forecast(self, p: EngineProfile) -> tuple[Floats, Floats]:
+        """Return each request's seconds to its first and to its last token, by a profile."""
+        start, _, prompt, output, _, _, cached = self._rows.T
+        reading = (prompt - cached) * (p.token_s + 0.5 * p.prefill_attention_s * (prompt + cached)) + p.prefill_fixed_s
+        reading = np.hypot(reading, p.weight_read_s) - p.weight_read_s  # beyond a plain iteration; a smooth max keeps the gradient
+        total = np.cumsum(reading)
+        read = total + np.maximum.accumulate(start - total + reading)  # when each prompt has been read
+        later = np.minimum(total[self._last_joined] - total, (output - 1.0) * p.max_num_batched_tokens * p.token_s)
+        step = np.maximum(p.weight_read_s, p.compute_fixed_s + p.token_s * self._batch)
+        step += p.sequence_s * self._batch + p.kv_read_s * self._kv_tokens
+        steps_to_first = 1.0 + self._finds_busy * (0.5 + p.async_scheduling)  # iterations under way or planned
+        read_s = p.http_overhead_s + read - start
+        return read_s + steps_to_first * step, read_s + later + output * step
+
+
+class Surprise(NamedTuple):
+    """An answer, compared with the profile that was believed when it ended."""
+
+    start_s: float
+    end_s: float
+    error: float  # logarithm of the measured time over the forecast one
+    profile: EngineProfile
+
+
+def since_change(surprises: Sequence[Surprise]) -> list[Surprise]:
+    """Return the latest answers if they show that the engine's speed has changed, or else none."""
+    for count, span_s, faster, slower in CHANGES:
+        if len(surprises) >= count:
+            from_s = min(surprises[-count].end_s, surprises[-1].end_s - span_s)
+            latest = [one for one in surprises if one.end_s >= from_s]
+            if max(sum(one.error < faster for one in latest), sum(one.error > slower for one in latest)) >= 0.75 * len(latest):
+                return latest
+    return []
+
+
+def fit(guess: EngineProfile, served: Sequence[Served] | Floats, since_s: float = -np.inf) -> EngineProfile | None:
     """Return `guess` with the costs that explain `served` best, and their median `error`; None without a complete answer.
 
-    since_s   from when on `served` holds all requests that were in the engine
+    since_s   requests that started earlier only count as load on the others
     """
-    rows = np.array(served, np.float64).reshape(-1, len(Served._fields))
-    start, end, prompt, output, whole, first, cached = rows[np.argsort(rows[:, 0], kind="stable")].T
-    span = np.maximum(end - start, 1e-4)
-    known = (whole > 0.0) & (output > 0.0) & (cached == 0.0) & (start >= since_s)
+    if len(served) == 0:
+        return None
+    rows = as_rows(served)
+    timeline = Timeline(rows, since_s)
+    known, streamed = timeline.known, timeline.streamed
     if not known.any():
         return None
-    end = start + span
-    paced = span / np.median(span[known] / output[known])
-    held = prompt + 0.5 * np.where(output > 0.0, output, np.minimum(paced, output[known].max()))
-    batch, kv_tokens = (_overlap(start, end, weight) / span for weight in (np.ones_like(span), held))
-    cached = np.minimum(cached, prompt)
-    streamed = known & (first > start) & (_latest_before(first) <= start)  # behind another prompt, it may wait for a place
-    steps_to_first = 1.0 + (_latest_before(end) > start) * (0.5 + guess.async_scheduling)  # iterations under way or planned
+    start, _, _, _, _, first, _ = rows.T
+    measured = np.concatenate([timeline.span[known], (first - start)[streamed]])
+    is_cached = np.concatenate([timeline.is_cached[known], timeline.is_cached[streamed]])
     costs = {name: getattr(guess, name) for name in COSTS}
     costs["sequence_s"] = costs["sequence_s"] or 1e-3 * guess.weight_read_s  # no factor would move a cost of 0
 
@@ -78,18 +141,8 @@ def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf
         return replace(guess, **{name: costs[name] * np.exp(logs[k]) for name, k in COSTS.items()})
 
     def errors(logs: Floats) -> Floats:
-        p = scaled(logs)
-        reading = (prompt - cached) * (p.token_s + 0.5 * p.prefill_attention_s * (prompt + cached)) + p.prefill_fixed_s
-        reading = np.hypot(reading, p.weight_read_s) - p.weight_read_s  # beyond a plain iteration; a smooth max keeps the gradient
-        total = np.cumsum(reading)
-        read = total + np.maximum.accumulate(start - total + reading)  # when each prompt has been read
-        later = total[np.searchsorted(start, end) - 1] - total
-        later = np.minimum(later, (output - 1.0) * p.max_num_batched_tokens * p.token_s)
-        step = np.maximum(p.weight_read_s, p.compute_fixed_s + p.token_s * batch) + p.sequence_s * batch + p.kv_read_s * kv_tokens
-        read_s = p.http_overhead_s + read - start
-        to_end = (read_s + later + output * step)[known] / span[known]
-        to_first = (read_s + steps_to_first * step)[streamed] / (first - start)[streamed]
-        return np.asarray(np.log(np.concatenate([to_end, to_first])))
+        to_first, to_end = timeline.forecast(scaled(logs))
+        return np.asarray(np.log(np.concatenate([to_end[known], to_first[streamed]]) / measured))
 
     logs = np.zeros(len(PRIOR))
     logs[:-1] = -np.median(errors(logs))
@@ -97,6 +150,7 @@ def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf
         error = errors(logs)
         slopes = np.array([(errors(logs + DELTA * unit) - error) / DELTA for unit in np.eye(len(logs))])
         weighted = slopes * min(INDEPENDENT / known.sum(), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
+        weighted[COSTS["token_s"], is_cached] = 0.0
         change = np.linalg.solve(weighted @ slopes.T + PRIOR, weighted @ error + PRIOR @ logs)
         logs -= change / max(np.abs(change).max(), 1.0)
     to_end, to_first = np.split(np.abs(errors(logs) - errors(np.zeros_like(logs))), [known.sum()])

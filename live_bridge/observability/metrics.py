@@ -15,6 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from live_bridge.former_names import restore_former_names
+from live_bridge.observability.forecasts import ANSWER, PROMPT, SPEED
 from live_bridge.observability.outlook import TradeOutlook
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
@@ -77,6 +78,11 @@ _OF_CAPACITY = {
     "demand": "Capacity that the current demand takes, in average engines of the market or the fleet.",
     "required": "Capacity that the market's reserve or the fleet's floor requires, in average engines.",
     "running": "Capacity that serves or starts, in average engines.",
+}
+_OF_FORECASTS = {
+    PROMPT: ("model", "Mean tokens of recent prompts, by source: forecast or measured."),
+    ANSWER: ("model", "Mean tokens of recent answers, likewise."),
+    SPEED: ("engine", "Time of recent requests in an engine per token of their answers, likewise."),
 }
 
 
@@ -161,7 +167,23 @@ class _Engines(Collector):
             families.append(family)
         spent = CounterMetricFamily("wwwserve_engine_cost", "Cost of all engines by cost_per_hour.", cost.get("spent", 0.0))
         always_on = CounterMetricFamily("wwwserve_engine_always_on_cost", "The same without releases.", cost.get("always_on", 0.0))
-        return [*families, spent, always_on]
+        return [*families, spent, always_on, *self._forecasts()]
+
+    def _forecasts(self) -> list[Metric]:
+        means = {
+            quantity: GaugeMetricFamily(f"wwwserve_forecast_{quantity}", meaning, labels=(label, "source"))
+            for quantity, (label, meaning) in _OF_FORECASTS.items()
+        }
+        wrong = GaugeMetricFamily(
+            "wwwserve_forecast_wrong",
+            "1 while a forecast for a model or engine has a lasting error.",
+            labels=("quantity", "subject"),
+        )
+        for row in self.report.get("forecasts", ()):
+            wrong.add_metric((row["quantity"], row["subject"]), bool(row["warning"]))
+            for source in ("forecast", "measured"):
+                means[row["quantity"]].add_metric((row["subject"], source), row[source])
+        return [*means.values(), wrong]
 
 
 class NodeMetrics:

@@ -162,6 +162,13 @@ class OwnEngine:
         read = slots.index(last_read) + 1 if last_read in slots else 0
         saturation.record_progress(self.node, running, read, event.tokens, event.stream_tiers, answer_tokens, now)
 
+    def discount_hits(self, record: Any) -> None:
+        """Take unforeseen cache hits out of the prefills that an answer has met, before it corrects the profile."""
+        node = self.node
+        foreseen = node.shape_shared[record.tier] / max(node.shape_prompt[record.tier], 1.0)
+        if node.hit_share > foreseen:
+            record.prefilled += (node.prefilled - record.prefilled) * (node.hit_share - foreseen) / (1.0 - foreseen)
+
     def readiness(self, now: float) -> int:
         """Return 0 for an engine that serves, and more the worse a place it is for a request."""
         return placement.readiness(self.node, now)

@@ -292,6 +292,15 @@ class EngineMeasured:
 
     values: dict[str, float]
     engine: int = 0
+    has_changed: bool = False  # the engine's speed, so that earlier answers no longer correct the profile
+
+
+@dataclass(slots=True)
+class CacheMeasured:
+    """The share of recent prompts' tokens that an engine and its replicas had cached."""
+
+    engine: int
+    hit_share: float
 
 
 @dataclass(slots=True)
@@ -516,7 +525,7 @@ class DuelFinished:
 
 Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
-    | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
+    | EngineLoad | EngineSize | EngineMeasured | CacheMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
     | PaymentBlocked | PeerQuoteKnown | EngineQueueing | DemandUnknown

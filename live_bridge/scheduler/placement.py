@@ -65,7 +65,11 @@ class Placement:
                 former = copy(load.profile)
                 for name, value in values.items():
                     setattr(load.profile, name, value)
+                if event.has_changed:
+                    node.paced_answers = 0
                 pacing.rebase(node, load.record, former, load.profile)
+            case on.CacheMeasured(_, hit_share):
+                node.hit_share = hit_share
             case on.EngineConfigured():
                 self._configure(engine, event)
                 if not event.is_releasable:

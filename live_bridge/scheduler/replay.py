@@ -90,6 +90,7 @@ def _add_measured_load(scheduler: Scheduler) -> None:
     scheduler.own_engines.uses_formula = False
     for engine in scheduler.engines:
         engine.queue_inside = 0
+        engine.node.hit_share = 0.0
         engine.unknown_until_s = 0.0
 
 

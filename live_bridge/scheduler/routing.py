@@ -186,6 +186,7 @@ class MarketRouter:
         if self.node.admission and is_own and record.state == RUNNING:  # a peer could read slowly, to throttle the engine
             engine = self.placement.engine_of(r)
             pacing.record_prompt(engine.node, record.prompt_tokens, event.prompt_tokens or record.prompt_tokens)
+            engine.discount_hits(record)
             pacing.record_answer(engine.node, engine.load.record, engine.load.profile, record, tokens, now)
         mean = self.answer_tokens[tier]
         self.answer_tokens[tier] += (provider.EMA_WEIGHT if mean else 1.0) * (pacing.per_sequence(record, tokens) - mean)

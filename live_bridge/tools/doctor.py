@@ -93,7 +93,7 @@ async def examine(settings: NodeSettings) -> int:
         checks: list[tuple[str, str, Callable[[], Awaitable[str]]]] = [("node", "", doctor.node)]
         checks += [("engine", f"{one.engine.label}: " if len(engines) > 1 else "", partial(doctor.engine, one)) for one in engines]
         checks += [("aliases", "", doctor.aliases)] if any(one.engine.aliases for one in engines) else []
-        others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users
+        others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users, doctor.load
         checks += [(check.__name__, "", check) for check in others]
         checks += [("reserve", "", doctor.reserve)] if settings.reserve_target else []
         checks += [("trade", "", doctor.trade), ("network", "", doctor.network)] if settings.is_invite_only else []
@@ -302,6 +302,13 @@ class Doctor:
         self._raise_reported("users")
         self._raise_reported("engine")
         return "no model is failing" if self._status else "only a running node knows whether their requests fail"
+
+    async def load(self) -> str:
+        """Ask the running node whether its forecasts of sizes and speeds have a lasting error."""
+        rows = (self._status or {}).get("forecasts", ())
+        if warnings := [row["warning"] for row in rows if row["warning"]]:
+            raise CheckWarning(*warnings)
+        return "no forecast has a lasting error" if rows else "only a running node with answers can check its forecasts"
 
     async def peers(self) -> str:
         """Ask the nodes to join, and the running node whom it knows."""

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from live_bridge.config import FIRST, setting_docs
+from live_bridge.observability.forecasts import ANSWER, PROMPT, SPEED
 from live_bridge.observability.metrics import KEY_RESULTS, VERSION_LABELS, GaugeValues, NodeMetrics, Usage
 from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE
 from wwwserve.market.action import TIER_NAMES
@@ -58,7 +59,8 @@ def metrics_table() -> str:
             outcome = {"attained": "success", "missed": "failed", "abandoned": "cancelled"}[result]
             metrics.request(outcome, 0.0, None, 1.0, TIER_NAMES[-1], Usage(ANY, ANY, 0, 0, is_delegated))
     engine = defaultdict[str, object](int, name=ANY, state="", models=[ANY])
-    metrics.render(GaugeValues(0, 0, 0, 0, {}, {"engines": [engine]}))
+    forecasts = [defaultdict[str, object](int, quantity=quantity, subject=ANY) for quantity in (PROMPT, ANSWER, SPEED)]
+    metrics.render(GaugeValues(0, 0, 0, 0, {}, {"engines": [engine], "forecasts": forecasts}))
     rows = []
     for family in metrics.registry.collect():
         if not family.name.startswith(OURS):

@@ -102,8 +102,9 @@ def estimate(node: Provider, profile: EngineProfile) -> None:
     for tier in range(TIERS):
         node.goodput_tps[tier] = node.capacity_tps
         if node.shape_count[tier] > 0:
+            cached = max(node.shape_shared[tier], node.hit_share * node.shape_prompt[tier])
             node.goodput_tps[tier] = goodput_tps(
-                profile, node.shape_prompt[tier], node.shape_shared[tier], node.shape_output[tier], node.shape_budget_s[tier]
+                profile, node.shape_prompt[tier], cached, node.shape_output[tier], node.shape_budget_s[tier]
             )
         mixed += (node.market_demand[tier] + 1.0) * node.goodput_tps[tier]
     node.token_cost = node.cost_per_s * (up_to(node.market_demand, TIERS - 1) + TIERS) / max(mixed, 1e-9)

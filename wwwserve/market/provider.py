@@ -131,6 +131,7 @@ class Admission:
     prefilled: float  # all prefills so far, in the time of a prompt token
     estimated_prompt: float  # mean tokens of recent prompts; 0 = the estimates are exact
     counted_prompt: float  # the same, as a real engine has counted them
+    hit_share: float  # of prompts' tokens that a real engine has cached, shared system prompts included
     pace_error: float  # logarithm of measured time over the profile's
     paced_answers: int  # in that average
     busy_at: int  # a real engine has refused to hold this many requests; 0 = it has not

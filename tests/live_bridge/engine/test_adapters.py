@@ -98,3 +98,34 @@ async def test_requests_take_turns_where_the_slots_of_llama_server_share_one_cac
         await asyncio.gather(*(EngineClient(client, engines, [], 5.0, 5.0, 5.0).run(job, AsyncMock(), float) for job in jobs))
     server.close()
     assert (peak, engines.first.load().kv_blocks) == (most_at_once, 128 if slots == 4 else 256)
+
+
+_CHAT = {"choices": [], "usage": {"prompt_tokens": 900, "completion_tokens": 5, "prompt_tokens_details": {"cached_tokens": 800}}}
+_RESPONSE = {"usage": {"input_tokens": 900, "output_tokens": 5, "input_tokens_details": {"cached_tokens": 800}}}
+_MESSAGE = {"usage": {"input_tokens": 100, "output_tokens": 5, "cache_read_input_tokens": 800}}
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+@pytest.mark.parametrize("is_sold", [False, True])
+@pytest.mark.parametrize(
+    ("path", "whole", "events"),
+    [
+        ("/v1/chat/completions", _CHAT, [{"choices": [{"delta": {"content": "Hi"}, "finish_reason": "stop"}]}, _CHAT]),
+        ("/v1/responses", _RESPONSE, [{"type": "response.completed", "response": _RESPONSE}]),
+        ("/v1/messages", _MESSAGE, [{"type": "message_start", "message": _MESSAGE}, {"type": "message_stop"}]),
+    ],
+)
+async def test_cache_hits_in_usage_are_recorded_for_the_fit(path, whole, events, is_sold, streamed):
+    async def engine(request, response):
+        body = b"".join(b"data: %b\n\n" % orjson.dumps(event) for event in events) if streamed else orjson.dumps(whole)
+        response.send(200, [(b"content-type", b"text/event-stream" if streamed else b"application/json")], body)
+
+    server = HttpServer(engine)
+    url = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
+    async with HttpClient() as client:
+        engines = EnginePool([EngineMonitor(client, url, "openai", Clock(), 30.0, 100.0, [], lambda _: None)], 8)
+        job, sink = InFlightRequest("a", path, [], b"{}", RequestInfo(200, 1, streamed, "", 1000, 0), 0.0), AsyncMock()
+        job.sink = None if is_sold else sink
+        await EngineClient(client, engines, [], 5.0, 5.0, 5.0).attempt(job, sink, lambda: 1.0)
+    server.close()
+    assert [(one.prompt_tokens, one.cached_tokens) for one in engines.first.served] == [(900, 800)]

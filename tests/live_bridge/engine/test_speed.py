@@ -10,7 +10,8 @@ import pytest
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, node_settings
-from live_bridge.engine.learner import FILE, SETTLED, SETTLED_S, ProfileLearner
+from live_bridge.engine.adapters import ADAPTERS
+from live_bridge.engine.learner import FILE, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
 from live_bridge.engine.speed import Served, fit
 from tests.live_bridge.schedulers import runner_of, scheduler
 from wwwserve.market import engine_model
@@ -108,3 +109,103 @@ async def test_a_faster_clock_does_not_make_fits_more_frequent(tmp_path: Path) -
     for wall_s, fits in ((0.0, 1), (SETTLED_S / 2, 1), (SETTLED_S, 2)):
         await learner.learn()
         assert runner.dispatch.call_count == fits, wall_s
+
+
+class Followed:
+    """A learner whose engine has the profile TRUE, and answers one request at a time."""
+
+    TRUE = load_profile("a100_qwen3_8b")
+
+    def __init__(self, folder: Path, **engine: object) -> None:
+        self.now_s, self.queries, self.hits, self.believed = 0.0, 0, 0, self.TRUE
+        self.engine = Mock(index=0, served=deque(), executions={}, load=self._load)
+        settings = node_settings(None, {"data_dir": str(folder), "engine": {"profile": "a100_qwen3_8b", **engine}})
+        runner = Mock(clock=Clock(1.0, lambda: self.now_s), dispatch=self._believe)
+        self.learner = ProfileLearner(settings, runner, [self.engine], lambda: (1.0, 0.0))
+
+    def _believe(self, event) -> None:
+        self.believed = replace(self.believed, **event.values)
+
+    def _load(self):
+        page = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc 0\n"
+        page += f"vllm:prefix_cache_queries_total {self.queries}\nvllm:prefix_cache_hits_total {self.hits}\n"
+        return ADAPTERS["vllm"].load(page, "", self.now_s)
+
+    @property
+    def slowdown(self) -> float:
+        return alone_s(self.believed) / alone_s(self.TRUE)
+
+    async def idle(self, span_s: float) -> None:
+        self.now_s += span_s
+        await self.learner.learn()
+
+    async def answer(self, slowdowns, *, streamed=True, cached=0, told_by=()) -> None:
+        true = self.TRUE
+        step_s = engine_model.decode_s(true, 1, cached + 600)
+        first_s = true.http_overhead_s + engine_model.prefill_s(true, cached, 500) + step_s
+        await self.idle(0.0)
+        for slowdown in slowdowns:
+            self.engine.on_request()
+            start_s = self.now_s + 0.5
+            self.now_s = start_s + slowdown * (first_s + 199 * step_s)
+            self.queries += cached + 500
+            self.hits += cached * ("metrics" in told_by)
+            details = streamed * (start_s + slowdown * first_s), cached * ("usage" in told_by)
+            self.engine.served.append(Served(start_s, self.now_s, cached + 500, 200, True, *details))
+            await self.idle(0.5)
+
+
+@pytest.mark.parametrize(("slowdown", "answers"), [(6.0, 4), (2.0, 6), (1.4, 8), (0.5, 12)])
+@pytest.mark.parametrize("streamed", [False, True])
+async def test_a_few_answers_at_a_new_speed_outweigh_many_earlier_ones(tmp_path, slowdown, answers, streamed):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 30 + [slowdown] * answers, streamed=streamed)
+    assert node.slowdown == pytest.approx(slowdown, rel=0.1)
+
+
+async def test_noise_and_slow_readers_do_not_change_the_speed(tmp_path):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 20)
+    slowdowns = np.random.default_rng(0).lognormal(0.0, 0.15, 60)
+    slowdowns[::15] = 10.0
+    for slowdown in slowdowns:
+        await node.answer([slowdown])
+        assert node.slowdown == pytest.approx(1.0, rel=0.05)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_slow_engine_gets_ever_rarer_trials_and_one_answer_shows_its_recovery(tmp_path, restarts):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 10 + [4.0] * 10)
+    node = Followed(tmp_path) if restarts else node
+    trials = 0
+    for _ in range(60):
+        await node.idle(TRIAL_S)
+        if node.slowdown < 1.1:
+            trials += 1
+            node.engine.on_request()
+            assert node.slowdown == pytest.approx(4.0, rel=0.1)
+            await node.answer([4.0])
+    assert 5 <= trials <= 12
+    await node.idle(TRIAL_S)
+    await node.answer([1.0])
+    assert node.slowdown == pytest.approx(1.0, rel=0.1)
+
+
+@pytest.mark.parametrize("told_by", [["usage"], ["metrics"], ["usage", "metrics"]])
+@pytest.mark.parametrize("streamed", [False, True])
+async def test_a_cached_system_prompt_teaches_the_speed_but_no_cheap_prefill(tmp_path, told_by, streamed):
+    node = Followed(tmp_path)
+    await node.answer([2.0] * 10, streamed=streamed, cached=6000, told_by=told_by)
+    assert node.believed.token_s == pytest.approx(2.0 * node.TRUE.token_s, rel=0.1)
+    assert node.slowdown == pytest.approx(2.0, rel=0.05)
+    assert node.engine.hit_share == pytest.approx(6000 / 6500, abs=0.001)
+
+
+@pytest.mark.parametrize("learns", [False, True])
+async def test_a_wrong_speed_lasts_only_with_a_fixed_profile(tmp_path, learns):
+    node = Followed(tmp_path, learn_profile=learns)
+    await node.answer([3.0] * 30)
+    (row,) = node.learner.comparison.report("gpu")
+    assert row["measured"] / row["forecast"] == pytest.approx(1.0 if learns else 3.0, rel=0.05)
+    assert (row["warning"] is None) == (tmp_path / FILE).exists() == (node.believed != node.TRUE) == learns

@@ -213,8 +213,10 @@ def test_every_query_of_the_dashboard_names_metrics_and_labels_that_a_node_shows
     figures = dict.fromkeys(("running", "waiting", "kv_usage", "requests", "running_s", "starts", "failures"), 0)
     engines = [{"name": "gpu", "state": "serving", "models": ["small"], **figures}]
     capacity = [{"scope": "market", "models": ["m"], "demand": 1.0, "required": 1.2, "running": 2.0}]
+    means = {"subject": "m", "forecast": 1.0, "measured": 1.0, "warning": None}
+    forecasts = [{"quantity": quantity, **means} for quantity in ("prompt_tokens", "answer_tokens", "token_seconds")]
     labels = {}
-    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, {"engines": engines, "capacity": capacity})):
+    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, {"engines": engines, "capacity": capacity, "forecasts": forecasts})):
         labels.setdefault(key[0], set()).update(name for name, _ in key[1:])
     dashboard = json.loads(DASHBOARD.read_text(encoding="utf-8"))
     found = list(targets(dashboard["panels"]))

@@ -756,3 +756,16 @@ def test_a_seller_sees_its_price_and_margin_and_no_duels_where_there_are_none(br
         assert "duel" not in (await page.inner_text("main")).lower()
 
     look(browser, scene, snapshot)
+
+
+def test_a_lasting_error_of_a_forecast_is_shown_with_its_fix(browser):
+    snapshot = small()
+    speed = {"quantity": "token_seconds", "subject": "<b>gpu", "forecast": 0.01, "measured": 0.03, "answers": 9}
+    snapshot["me"]["forecasts"] = [speed | {"warning": "calibrate it"}]
+
+    async def scene(page, feed, address):
+        cells = await page.locator("#forecasts td").all_inner_texts()
+        assert cells == ["<b>gpu", "time per token", "10.0 ms", "30.0 ms", "3.00\u00d7, lasting", "9"]
+        assert await page.inner_text("#forecast-errors") == "calibrate it"
+
+    look(browser, scene, snapshot)

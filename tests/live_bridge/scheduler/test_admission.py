@@ -3,6 +3,7 @@
 import heapq
 import itertools
 import random
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -11,7 +12,7 @@ from live_bridge.config import load_profile, load_terms
 from live_bridge.engine.speed import COSTS
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
-from wwwserve.market import engine_model, pacing
+from wwwserve.market import capacity, engine_model, pacing
 from wwwserve.market.admission import OFF, REJECT, WAIT
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import to_record
@@ -325,3 +326,20 @@ def test_sequences_count_until_the_metrics_show_that_they_have_ended(samples, kv
     node.tell(on.RequestFinished("0", True, 1.0, 800))
     assert engine.running == 0
     assert node.scheduler.node.tier_answer_tokens[FLEX] == (0 if is_sold else 200)
+
+
+def test_measured_cache_hits_add_capacity_and_do_not_make_the_engine_look_fast():
+    def play(hit_share):
+        node = Node()
+        node.tell(on.CacheMeasured(0, hit_share))
+        for index in node.send(1.0, 60.0, prompt=6000, output=10):
+            node.requests[index].prompt_tokens //= 10  # what the engine has to read
+        tell = node.tell
+        node.tell = lambda event: tell(replace(event, prompt_tokens=0) if isinstance(event, on.RequestFinished) else event)
+        provider = node.play(80.0).scheduler.node
+        capacity.estimate(provider, node.profile)
+        return pacing.correction(provider), provider.goodput_tps[FLEX]
+
+    (misled, low_tps), (correction, tps) = play(0.0), play(0.9)
+    assert misled < 0.5 and correction == pytest.approx(1.0, abs=0.2)
+    assert tps > 5 * low_tps

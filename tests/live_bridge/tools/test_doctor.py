@@ -169,3 +169,14 @@ async def test_risks_of_a_network_are_warnings_that_keep_the_exit_status(tmp_pat
     warnings = [line for line in capsys.readouterr().out.splitlines() if line.split()[1] == "warn"]
     for text, warning in zip(expected, warnings, strict=True):
         assert text.format(folder=tmp_path) in warning
+
+
+@pytest.mark.parametrize(("warning", "line"), [(None, "load ok"), ("gpu: too slow", "load warn gpu: too slow")])
+async def test_a_lasting_error_of_a_forecast_is_a_warning(capsys, tmp_path, warning, line):
+    async with serving(status(200, orjson.dumps(PAGES["/status"] | {"ledger": None, "forecasts": [{"warning": warning}]}))) as (
+        _,
+        url,
+    ):
+        settings = {"engine.kind": "fake", "listen": url.removeprefix("http://"), "policy": "paper", "data_dir": str(tmp_path)}
+        await doctor.examine(node_settings(None, settings))
+    assert line in " ".join(capsys.readouterr().out.split())

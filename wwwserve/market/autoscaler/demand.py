@@ -72,15 +72,14 @@ def _mix(demand: FleetDemand, tier: int) -> float:
 
 
 @jit
-def _requests_per_s(demand: FleetDemand, profile: EngineProfile) -> float:
+def _requests_per_s(demand: FleetDemand, profile: EngineProfile, hit_share: float) -> float:
     """The goodput of an engine for the recent mix of requests."""
     each_s = 0.0
     for tier in range(TIERS):
         if demand.shape_count[tier] > 0:
             output = max(demand.shape_output[tier], 1.0)
-            tps = capacity.goodput_tps(
-                profile, demand.shape_prompt[tier], demand.shape_shared[tier], output, demand.shape_budget_s[tier]
-            )
+            cached = max(demand.shape_shared[tier], hit_share * demand.shape_prompt[tier])
+            tps = capacity.goodput_tps(profile, demand.shape_prompt[tier], cached, output, demand.shape_budget_s[tier])
             each_s += _mix(demand, tier) * output / max(tps, 1e-9)
     return 1.0 / each_s if each_s > 0.0 else 1.0
 
@@ -91,7 +90,7 @@ def _share_out(fleet: FleetState) -> float:
     total, count = 0.0, 0
     for index in fleet.members:
         node = fleet.node[index]
-        node.share = 0.0 if node.down == 1 else _requests_per_s(fleet.demand, fleet.profile[index])
+        node.share = 0.0 if node.down == 1 else _requests_per_s(fleet.demand, fleet.profile[index], node.hit_share)
         total += node.share
         count += 1 - node.down
     total = max(total, 1e-9)
