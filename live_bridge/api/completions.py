@@ -174,7 +174,8 @@ class CompletionsHandler:
     def _with_size(self, facts: RequestInfo, size: Size) -> RequestInfo:
         """Fill in what a request does not state. An answer without a limit ends where the context does."""
         most = facts.most or min(self.default_max_tokens * facts.choices, MOST_TOKENS)
-        room = max((self._models.context(facts.model) or MOST_TOKENS) - facts.prompt, self.default_max_tokens)
+        context = self._models.context(facts.model) if facts.model else 0
+        room = max((context or MOST_TOKENS) - facts.prompt, self.default_max_tokens)
         forecast = min(size.answer * facts.choices, facts.most or room * facts.choices, MOST_TOKENS)
         return facts._replace(most=most, forecast=facts.forecast if facts.states_length else forecast)
 

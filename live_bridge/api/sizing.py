@@ -12,13 +12,14 @@ import orjson
 from live_bridge.api.auth import api_key_in
 from live_bridge.engine.client import EngineClient
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import MOST_TOKENS, TOKENIZING, RequestInfo
+from live_bridge.execution.request import TOKENIZING, RequestInfo
 from live_bridge.execution.sizes import Size, SizeEstimator, Source
 from live_bridge.http.types import Request
 from live_bridge.identity import Identity
 from live_bridge.private_files import write_private
 from live_bridge.scheduler.events import DemandUnknown
 from live_bridge.scheduler.runner import SchedulerRunner
+from live_bridge.trade.bounds import UNSEEN_TOKENS
 from wwwserve.market.answer_lengths import SURVEY_S
 
 LOG = logging.getLogger(__name__)
@@ -65,7 +66,7 @@ class RequestSizer:
         if job.size is None or not job.attempts or was_resumed or job.path in TOKENIZING:
             return 0, 0
         tokens = self._tokens_of_peer(job) if job.executor else self._tokens(job)
-        each = min(math.ceil(tokens / job.facts.choices), job.own_context or MOST_TOKENS)
+        each = math.ceil(tokens / job.facts.choices)
         self.estimator.record(job.size, attempt.prompt_tokens, each, self._executed_s(job), is_complete=attempt.is_served)
         self._has_news = True
         return attempt.prompt_tokens, tokens if attempt.is_served else 0
@@ -91,8 +92,8 @@ class RequestSizer:
 
     def _tokens_of_peer(self, job: InFlightRequest) -> int:
         """A peer can claim any count. Hidden reasoning has no text, but it takes time."""
-        possible = _MAX_PEER_SPEED * self._executed_s(job) * job.facts.choices
-        return min(job.attempt.claimed_tokens, max(job.attempt.evident_tokens, round(possible)))
+        possible = max(round(_MAX_PEER_SPEED * self._executed_s(job) * job.facts.choices), job.attempt.evident_tokens)
+        return int(min(job.attempt.claimed_tokens, possible, (job.own_context or UNSEEN_TOKENS) * job.facts.choices))
 
     def _progress(self, job: InFlightRequest, size: Size) -> float:
         """Estimate the tokens of one choice so far: by its time, unless a stream of an own engine shows them."""

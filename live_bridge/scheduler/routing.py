@@ -69,7 +69,8 @@ class MarketRouter:
     def _record_demand(self, node: provider.Provider, event: on.RequestArrived) -> None:
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
         output = min(event.forecast_tokens, largest)
-        if self.autoscaler.limits.starts_warm and node.tier_output[event.tier] == provider.INITIAL_OUTPUT_TOKENS:
+        is_first = not (node.tier_rate[event.tier] or node.tier_arrivals[event.tier])
+        if is_first and self.autoscaler.limits.starts_warm:  # what was learned before a restart replaces the first guess
             node.tier_output[event.tier] = float(output)
         provider.record_arrival(node, min(event.prompt_tokens, largest), output, event.tier)
 

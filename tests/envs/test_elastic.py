@@ -10,6 +10,8 @@ import yaml
 
 from tests.envs.small_market import PROFILES, market, who
 from tests.market.rows import one
+from wwwserve import Simulation, scenario, terms
+from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError, load
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
@@ -160,3 +162,17 @@ def test_an_unknown_or_too_old_observation_version_is_refused_by_its_key(tmp_pat
     (path := tmp_path / "mine.yaml").write_text(yaml.safe_dump(load("market", "elastic")[0] | {"observation_version": version}))
     with pytest.raises(ConfigError, match="observation_version"):
         config_files.terms(str(path))
+
+
+@pytest.mark.parametrize("size_estimator", [None, True])
+def test_only_the_size_estimator_tells_applications_without_a_limit_apart(size_estimator: bool | None) -> None:
+    waves = scenario("waves")
+    long = replace(waves.workloads["batch"], sends_max_tokens=False)
+    env = replace(waves, workloads={"batch": long, "interactive": replace(long, max_tokens=100)}, size_estimator=size_estimator)
+    batch = Simulation(env=env, market=terms("open")).batch(networks=1, seed=1, record=True)
+    for _ in range(60):
+        batch.step(within_mask(np.array([4, 1, 4, 2]), batch.masks[0] != 0)[None])
+    late = batch.outcomes()[-500:]
+    short = late[late["application"] == 2]
+    assert not late["max_tokens"].any() and short["output_tokens"].max() == 100
+    assert (np.median(short["forecast_tokens"]) < 120) == bool(size_estimator)

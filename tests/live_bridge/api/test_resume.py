@@ -84,3 +84,10 @@ async def test_a_user_gets_a_whole_answer_though_its_provider_dies_and_each_prov
     assert (asked[1]["prompt"], asked[1]["max_tokens"], len(mine.asked)) == ("hello there t0 t1 t2", 5, 0)
     held = {tokens: (paid_micro, held_micro) for held_micro, paid_micro, tokens, _ in holds(tmp_path / "n0" / "data")}
     assert held == {3: (375_000, 1_000_000), 5: (1_000_000, 1_000_000)}
+
+
+async def test_an_answer_without_a_limit_is_continued_beyond_the_assumed_one() -> None:
+    job = job_of(prompt="one")
+    job.has_limit = False
+    writer, _ = await broken(job, *[event(text=" more")] * 20)
+    assert writer.resume() and job.facts.most == 9

@@ -107,6 +107,12 @@ def test_a_peers_model_goes_to_the_cheapest_of_its_providers_and_shows_as_waitin
     assert node.handle(on.OfferAnswered("r", ask.peers[2], "busy"), 0.1)[0].peer == ask.peers[3]
 
 
+def test_a_fixed_price_follows_the_sizes_on_which_peers_agree():
+    node = scheduler(terms=replace(TERMS, price_per_ktoken=1.0))
+    arrival = on.RequestArrived("r", PATIENT, 3000, 8000, ["ann"], max_tokens=150, priced_prompt=850, has_limit=False)
+    assert node.handle(arrival, 0.0)[0].price_micro == 2_000_000
+
+
 def test_the_forecast_follows_own_answers_and_the_price_follows_the_limit():
     node = scheduler(terms=replace(TERMS, price_per_ktoken=1.0))
     for name, tokens in (("a", 50), ("b", 10**8)):
@@ -118,7 +124,7 @@ def test_the_forecast_follows_own_answers_and_the_price_follows_the_limit():
 @pytest.mark.parametrize(("tokens", "planned"), [(800, 800), (13, 10)])
 async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_lengths(tokens, planned):
     async def answer(job, *_):
-        job.tokens = tokens
+        job.tokens, job.prompt_tokens = tokens, 30
         job.attempt.outcome = "success"
 
     node = context({"market": "pool"}, runner=runner_of(scheduler(terms=load_terms("pool"))), identity=PEER)
@@ -130,6 +136,7 @@ async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_
     await server.work(Mock(sender="ann", body=len(head).to_bytes(4, "big") + head + BODY), Mock())
     assert [server.size_of(origin, offer)[1] for origin in ("ann", "ben")] == [planned, 10]
     assert server.size_of("ann", offer._replace(max_tokens=100))[1] == min(planned, 100)
+    assert server.size_of("ann", offer._replace(max_tokens=100, fields=frozenset({"no_max_tokens"}))) == (30, planned)
 
 
 def test_turns_are_linked_by_their_messages_whatever_else_a_client_changes():

@@ -8,7 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from live_bridge.config import load_profile, load_terms
+from live_bridge.config import load_profile, load_terms, node_settings
+from live_bridge.deployment.loading import load_deployment
+from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.replay import STATE, dump, load
 from tests.live_bridge.schedulers import PATIENT, PROFILE, URGENT, news, scheduler
@@ -315,3 +317,49 @@ def test_whatever_happens_to_engines_no_request_runs_on_a_stopped_one_or_hangs(s
         while node.running:
             node.finish(next(iter(node.running)))
     assert len(node.ended) == node.serial and not node.scheduler.slots
+
+
+def test_no_engine_is_released_while_the_demand_is_unknown():
+    node = Node(PROFILE, PROFILE)
+    node.tell(on.DemandUnknown((), 5.0))
+    assert on.ReleaseEngine(1) not in node.decide(KEEP, RELEASE)
+    node.wait(5.0)
+    assert on.ReleaseEngine(1) in node.decide(KEEP, RELEASE)
+
+
+def test_a_lasting_queue_inside_an_engine_starts_another_and_is_published_as_demand():
+    node = Node(PROFILE, PROFILE)
+    node.tell(on.LimitsConfigured(1, 0.8, 300.0, 100, False, 0.99, 1.2))
+    node.wait(300.0)
+    node.decide(KEEP, RELEASE)
+    node.ask(12)
+    assert on.StartEngine(1) not in node.wait()
+    node.tell(on.EngineQueueing(0, waiting=8, max_num_seqs=6))
+    node.tell(on.GossipRound())
+    row = node.scheduler.world.row[0]
+    assert row.demand_tps[PATIENT] > 2 * row.goodput_tps[PATIENT]
+    assert on.StartEngine(1) in node.wait()
+    assert node.ask() not in node.running
+
+
+@pytest.mark.parametrize("policy", ["ppo_router", "ppo_general"])
+def test_weights_that_were_learned_among_peers_do_not_rank_own_engines(policy):
+    def loads(*quote):
+        node = Node(load_profile("l40s_qwen3_8b"), load_profile("h100_qwen3_8b"))
+        node.tell(on.QuoteFunctionLoaded(*quote))
+        node.decide(KEEP, KEEP)
+        node.ask(150)
+        return node.running
+
+    deployment = load_deployment(node_settings(None, {"policy": policy, "market": "open"}), 0)
+    weights = [*deployment.policy.quote.weights]
+    assert loads(weights, "", deployment.quote_ranks_own_engines) == loads([0.0] * len(weights), "") != loads(weights, "")
+
+
+def test_a_new_market_trades_from_its_first_request():
+    node = scheduler(terms=load_terms("open"))
+    node.handle(limits_for(node_settings(None, {"market": "open"})), 0.0)
+    node.handle(on.PolicyDecided(*KEEP), 0.0)
+    assert node.handle(on.QuoteRequested("q", PATIENT, 100, 100, 200.0, []), 0.0)[-1].cost is not None
+    commands = [command for k in range(8) for command in node.handle(on.RequestArrived(f"r{k}", PATIENT, 1000, 1000), 0.0)]
+    assert any(isinstance(command, on.AskQuotes) for command in commands)
