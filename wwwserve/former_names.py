@@ -151,10 +151,12 @@ def grown_from(length: int) -> Callable[[T], T]:
 
     def replace(self: Any, /, **changes: Any) -> Any:
         """Bypass `iterate`, which would slow down every request."""
-        replaced = tuple.__new__(type(self), map(changes.pop, self._fields, tuple.__iter__(self)))
-        if changes:
-            raise ValueError(f"Got unexpected field names: {list(changes)!r}")
-        return replaced
+        values = [*tuple.__iter__(self)]
+        for name, value in changes.items():
+            if name not in self._fields:
+                raise ValueError(f"Got unexpected field names: {sorted(changes.keys() - self._fields)!r}")
+            values[self._fields.index(name)] = value
+        return tuple.__new__(type(self), values)
 
     def decorate(kind: Any) -> Any:
         kind.__iter__ = iterate

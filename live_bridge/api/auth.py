@@ -243,8 +243,13 @@ def _ends(text: str, source: str) -> date | None:
 
 
 def api_key_in(headers: Headers) -> bytes | None:
-    found = [value for name, value in headers if name == b"authorization"]
-    found = found or [b"Bearer " + value for name, value in headers if name == b"x-api-key"]  # as Anthropic's clients send it
+    found, anthropic = [], []
+    for name, value in headers:
+        if name == b"authorization":
+            found.append(value)
+        elif name == b"x-api-key":
+            anthropic.append(b"Bearer " + value)
+    found = found or anthropic
     if len(found) != 1 or found[0][:7].lower() != b"bearer ":
         return None
     key = found[0][7:].strip()

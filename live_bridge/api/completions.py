@@ -173,11 +173,14 @@ class CompletionsHandler:
 
     def _with_size(self, facts: RequestInfo, size: Size) -> RequestInfo:
         """Fill in what a request does not state. An answer without a limit ends where the context does."""
-        most = facts.most or min(self.default_max_tokens * facts.choices, MOST_TOKENS)
-        context = self._models.context(facts.model) if facts.model else 0
-        room = max((context or MOST_TOKENS) - facts.prompt, self.default_max_tokens)
-        forecast = min(size.answer * facts.choices, facts.most or room * facts.choices, MOST_TOKENS)
-        return facts._replace(most=most, forecast=facts.forecast if facts.states_length else forecast)
+        forecast = facts.forecast if facts.states_length else size.answer * facts.choices
+        if size.limit:
+            return facts if forecast == facts.forecast else facts._replace(forecast=min(forecast, facts.most))
+        most = min(self.default_max_tokens * facts.choices, MOST_TOKENS)
+        if forecast > most and not facts.states_length:
+            room = (self._models.context(facts.model) or MOST_TOKENS) - facts.prompt if facts.model else MOST_TOKENS
+            forecast = min(forecast, max(room * facts.choices, most), MOST_TOKENS)
+        return facts._replace(most=most, forecast=forecast)
 
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
         """Read what a request states; without a limit, `most` is 0."""
@@ -307,13 +310,17 @@ class CompletionsHandler:
         if was_executed and not job.executor:
             self._status.kept(self._why_kept(job))
         name = facts.model if job.only_at else self._errors.model_name(facts)
-        counted_prompt, counted_answer = self.sizer.record(job)
-        self._status.forecasts.record_sizes(name, job.expected_prompt, counted_prompt, facts.forecast, counted_answer)
+        self._learn_size(job, name)
         self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
         prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
         used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
         slo_s = 0.0 if is_slow else runner.config.slo_s[facts.tier]
         self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
+
+    def _learn_size(self, job: InFlightRequest, model: str) -> None:
+        if counted := self.sizer.record(job):
+            prompt, answer = counted
+            self._status.forecasts.record_sizes(model, job.expected_prompt, prompt, job.facts.forecast, answer)
 
     def _why_kept(self, job: InFlightRequest) -> str:
         if job.is_pinned and job.path in PATHS:

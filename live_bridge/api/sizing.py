@@ -13,7 +13,7 @@ from live_bridge.api.auth import api_key_in
 from live_bridge.engine.client import EngineClient
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import TOKENIZING, RequestInfo
-from live_bridge.execution.sizes import Size, SizeEstimator, Source
+from live_bridge.execution.sizes import Size, SizeClass, SizeEstimator, Source
 from live_bridge.http.types import Request
 from live_bridge.identity import Identity
 from live_bridge.private_files import write_private
@@ -26,6 +26,8 @@ LOG = logging.getLogger(__name__)
 FILE = "request_sizes.json"
 _MAX_PEER_SPEED = 300.0
 """Tokens per s and choice."""
+_UNSAMPLED, _SAMPLED_EVERY = 200, 11
+"""Beyond so many answers of a class between two surveys, a sample gives its mean for less CPU time."""
 
 
 class RequestSizer:
@@ -36,6 +38,7 @@ class RequestSizer:
         self._secret = b""
         self._path: Path | None = None
         self._has_news = False
+        self._ended: dict[SizeClass, int] = {}  # requests since the last survey
 
     def load(self, data_dir: Path, identity: Identity) -> None:
         """Applications are named by a keyed hash, so that the file does not help to guess an API key."""
@@ -55,16 +58,21 @@ class RequestSizer:
 
     def expect(self, request: Request, facts: RequestInfo, model: str) -> Size:
         """`facts.most` is 0 for a request without a limit."""
-        client = request.path.encode() + (api_key_in(request.headers) or b"")
-        source = Source(model, facts.tier, blake2b(client, key=self._secret, digest_size=6).hexdigest())
+        key = api_key_in(request.headers)
+        client = blake2b(key, key=self._secret, digest_size=6).hexdigest() if key else ""
+        source = Source(model, facts.tier, f"{request.path} {client}")
         return self.estimator.expect(source, facts.prompt, math.ceil(facts.most / facts.choices) or None)
 
-    def record(self, job: InFlightRequest) -> tuple[int, int]:
-        """Learn from a request that has ended. Return the counts of its prompt and its whole answer; 0 = unknown."""
-        attempt = job.attempt
-        was_resumed = sum(one.is_answered for one in job.attempts) > 1
-        if job.size is None or not job.attempts or was_resumed or job.path in TOKENIZING:
-            return 0, 0
+    def record(self, job: InFlightRequest) -> tuple[int, int] | None:
+        """Learn from a request that has ended, unless it is skipped. Return the tokens of prompt and answer; 0 = unknown."""
+        if job.size is None or not job.attempts or job.path in TOKENIZING:
+            return None
+        attempt, finest = job.attempt, job.size.classes[-1]
+        ended = self._ended[finest] = self._ended.get(finest, 0) + 1
+        if ended > _UNSAMPLED and ended % _SAMPLED_EVERY:
+            return None
+        if sum(one.is_answered for one in job.attempts) > 1:  # a resumed stream has counted a part of its answer as prompt
+            return None
         tokens = self._tokens_of_peer(job) if job.executor else self._tokens(job)
         each = math.ceil(tokens / job.facts.choices)
         self.estimator.record(job.size, attempt.prompt_tokens, each, self._executed_s(job), is_complete=attempt.is_served)
@@ -73,6 +81,7 @@ class RequestSizer:
 
     async def survey(self) -> None:
         """Count the running answers, and hold the engines for which they leave the demand unknown."""
+        self._ended.clear()
         running = [
             (job, job.size)
             for job in self._runner.jobs.values()

@@ -14,7 +14,7 @@ _INTERVALS = 2048
 
 def cached_part(job: InFlightRequest, prompt_tokens: int) -> int:
     """Return the cached tokens by `usage`, or else those of the turn before. Some servers report 0 whatever they have cached."""
-    return int(job.attempt.reported_cached or job.cached_tokens * prompt_tokens // max(job.expected_prompt, 1))
+    return int(job.attempt.reported_cached or job.cached_tokens * prompt_tokens // (job.expected_prompt or 1))
 
 
 class CacheHits:

@@ -7,6 +7,7 @@ streamed count, too. The first token of a stream separates the cost of prefill f
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -62,7 +63,8 @@ class Served(NamedTuple):
 
 def as_rows(served: Sequence[Served] | Floats) -> Floats:
     """Return an array with the columns of Served, in the order of starts."""
-    rows = np.array(served, np.float64).reshape(-1, len(Served._fields))
+    values = served.copy() if isinstance(served, np.ndarray) else np.fromiter(chain.from_iterable(served), np.float64)
+    rows = values.reshape(-1, len(Served._fields))
     rows[:, -1] = np.minimum(rows[:, -1], rows[:, 2])
     return rows[np.argsort(rows[:, 0], kind="stable")]
 
@@ -153,6 +155,8 @@ def fit(guess: EngineProfile, served: Sequence[Served] | Floats, since_s: float 
         weighted[COSTS["token_s"], is_cached] = 0.0
         change = np.linalg.solve(weighted @ slopes.T + PRIOR, weighted @ error + PRIOR @ logs)
         logs -= change / max(np.abs(change).max(), 1.0)
+        if np.abs(change).max() < DELTA:
+            break
     to_end, to_first = np.split(np.abs(errors(logs) - errors(np.zeros_like(logs))), [known.sum()])
     if guess.provenance == "measured" and to_end.mean() < TOLERANCE and (not to_first.size or to_first.mean() < NOISE):
         logs[:] = 0.0

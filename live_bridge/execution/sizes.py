@@ -1,12 +1,11 @@
 """Predicts the tokens of a local user's prompt and answer from the `usage` of earlier requests. Uses no clock and no file."""
 
 import math
-from collections import OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from live_bridge.execution.request import BYTES_PER_TOKEN, MOST_TOKENS
+from live_bridge.execution.request import BYTES_PER_TOKEN
 from wwwserve.market import answer_lengths
 from wwwserve.market.forecast import REMEMBERED
 
@@ -33,15 +32,21 @@ class Ratio:
         return self.numerator / self.denominator if self.denominator else default
 
 
+def _plausible(tokens: int, estimated: int) -> int:
+    """Limit the count of a prompt by its bytes. This runs twice for each request, and `min` and `max` take longer."""
+    least, most = 1 + estimated // 8, BYTES_PER_TOKEN * estimated + TEMPLATE_TOKENS
+    return least if tokens < least else most if tokens > most else tokens  # noqa: FURB136
+
+
 class PromptScale(Ratio):
     """Prompt tokens as engines count them, over the estimate from their bytes."""
 
     def record(self, estimated: int, counted: int) -> None:
-        self.add(min(counted, BYTES_PER_TOKEN * estimated + TEMPLATE_TOKENS) + _SHORT_PROMPT, estimated + _SHORT_PROMPT)
+        self.add(_plausible(counted, estimated) + _SHORT_PROMPT, estimated + _SHORT_PROMPT)
 
     def expect(self, estimated: int) -> int:
         tokens = round(self.value_or(1.0) * (estimated + _SHORT_PROMPT) - _SHORT_PROMPT)
-        return min(max(tokens, estimated // 8, 1), BYTES_PER_TOKEN * estimated + TEMPLATE_TOKENS)
+        return _plausible(tokens, estimated)
 
 
 @dataclass(eq=False)
@@ -56,6 +61,10 @@ class SizeClass(answer_lengths.AnswerLengths):
     speed: Ratio = field(default_factory=Ratio)  # tokens of answers per s of their execution
 
 
+Classes = tuple[SizeClass, SizeClass, SizeClass]
+"""From coarse to fine."""
+
+
 class Source(NamedTuple):
     model: str
     tier: int
@@ -66,7 +75,7 @@ class Source(NamedTuple):
 class Size:
     """A request's forecast. Answers are in tokens of one choice."""
 
-    classes: tuple[SizeClass, SizeClass, SizeClass]  # from coarse to fine
+    classes: Classes
     estimated_prompt: int  # from its bytes
     limit: int | None  # that its client states
     prompt: int
@@ -88,31 +97,39 @@ class Size:
 
 class SizeEstimator:
     def __init__(self) -> None:
-        self._levels: list[OrderedDict[str, SizeClass]] = [OrderedDict() for _ in range(3)]
+        self._levels: list[dict[str, SizeClass]] = [{}, {}, {}]  # the least recently used first
+        self._recent: dict[tuple[Source, int, int], Classes] = {}  # saves most requests the search in those
         self._surveyed: set[SizeClass] = set()
 
     def _class(self, level: int, name: str) -> SizeClass:
         classes = self._levels[level]
-        if name in classes:
-            classes.move_to_end(name)
-        else:
-            classes[name] = SizeClass()
-            if len(classes) > MAX_CLASSES:
-                classes.popitem(last=False)
+        classes[name] = classes.pop(name, None) or SizeClass()
+        if len(classes) > MAX_CLASSES:
+            del classes[next(iter(classes))]
         return classes[name]
+
+    def _classes(self, source: Source, limit_class: int, prompt_class: int) -> Classes:
+        tier = f"{source.model} {source.tier}"
+        application = f"{tier} {source.application} {limit_class}"
+        return self._class(0, tier), self._class(1, application), self._class(2, f"{application} {prompt_class}")
 
     def expect(self, source: Source, estimated_prompt: int, limit: int | None) -> Size:
         """Clients that share a key and state very different limits count as different applications."""
-        tier = f"{source.model} {source.tier}"
-        application = f"{tier} {source.application} {(limit or 0).bit_length()}"
-        prompts = f"{application} {answer_lengths.prompt_class(estimated_prompt)}"
-        classes = self._class(0, tier), self._class(1, application), self._class(2, prompts)
-        scale = next((one.prompts for one in reversed(classes) if one.prompts.denominator), classes[0].prompts)
+        key = source, (limit or 0).bit_length(), answer_lengths.prompt_class(estimated_prompt)
+        classes = self._recent.get(key)
+        if classes is None:
+            if len(self._recent) >= MAX_CLASSES // 4:
+                self._recent.clear()
+            classes = self._recent[key] = self._classes(*key)
+        for one in reversed(classes):
+            scale = one.prompts
+            if scale.denominator:
+                break
         return Size(classes, estimated_prompt, limit, scale.expect(estimated_prompt), answer_lengths.expect(classes, limit or 0))
 
     def record(self, size: Size, prompt: int, answer: int, span_s: float, *, is_complete: bool = True) -> None:
         """Learn from the counts of an execution that took `span_s`; 0 = unknown. An incomplete answer is a lower bound."""
-        answer = min(answer, size.limit or MOST_TOKENS)
+        answer = min(answer, size.limit or answer)
         for one in size.classes:
             if prompt:
                 one.prompts.record(size.estimated_prompt, prompt)

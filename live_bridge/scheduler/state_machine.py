@@ -329,7 +329,7 @@ class Scheduler:
         is_paid = answered and latency_s <= record.deadline_s - record.arrival_s  # the price of a late answer is refunded
         if answered and tokens:
             self.market_router.record_answer(r, event, now, is_own=is_own)
-        if is_own:
+        if is_own and self.autoscaler.limits.make_or_buy:
             self._record_cost(r, event, now)
         self.market_router.correct_charges(r, event)
         self.requests.remove(r)

@@ -55,6 +55,8 @@ def _with_running(lengths: AnswerLengths, mean: float, ended: int, at_least: flo
 
 @jit
 def _refine(lengths: AnswerLengths, coarser: float, trusted: int) -> float:
+    if lengths.count == 0 and lengths.outgrowing == 0:
+        return coarser
     mean = coarser + min(lengths.count / trusted, 1.0) * (lengths.mean - coarser)
     return _with_running(lengths, mean, max(lengths.count, trusted), coarser) if lengths.outgrowing > 0 else mean
 
@@ -63,7 +65,9 @@ def _refine(lengths: AnswerLengths, coarser: float, trusted: int) -> float:
 def expect(classes: Classes, limit: int) -> int:
     """Forecast the tokens of an answer; a `limit` of 0 is none."""
     tier, application, size = classes
-    mean = _refine(size, _refine(application, _refine(tier, INITIAL_OUTPUT_TOKENS, 1), _TRUSTED), _TRUSTED)
+    mean = size.mean
+    if size.count < _TRUSTED or size.outgrowing > 0:
+        mean = _refine(size, _refine(application, _refine(tier, INITIAL_OUTPUT_TOKENS, 1), _TRUSTED), _TRUSTED)
     tokens = max(int(mean + 0.5), 1)
     return min(tokens, limit) if limit > 0 else tokens
 
@@ -99,9 +103,9 @@ def record_answer(classes: Classes, tokens: int, limit: int) -> None:
     for lengths in classes:
         if lengths.count > 0:
             expected = lengths.mean
-        if 0 < limit <= min(tokens, expected):  # it says nothing about longer answers
+        if 0 < limit <= tokens and limit <= expected:  # it says nothing about longer answers
             continue
         lengths.count += 1
         lengths.ended_tokens += tokens
         weight = max(2.0 / (lengths.count + 1), 1.0 / (REMEMBERED + lengths.running))  # the first to end are the least typical
-        lengths.mean += weight * (tokens - (min(lengths.mean, limit) if limit > 0 else lengths.mean))
+        lengths.mean += weight * (tokens - (limit if 0 < limit < lengths.mean else lengths.mean))
