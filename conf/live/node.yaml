@@ -82,7 +82,7 @@ trade:
   max_uncleared: null                         # credits that one buyer may owe this node by voucher, beyond which it needs an escrow; 0 = escrows only; null = a fifth of that buyer's line
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
-  default_max_tokens: 1024                    # limit that forecasts, prices and API keys assume for a request that states none
+  default_max_tokens: 1024                    # limit that prices and API keys assume for a request that states none; it caps no forecast
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
   max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never
   stream_comments: true                       # false = blank lines replace a stream's comments, on which azure-ai-inference fails with `SSE event not supported`
