@@ -24,8 +24,8 @@ from wwwserve.market.answer_lengths import SURVEY_S
 
 LOG = logging.getLogger(__name__)
 FILE = "request_sizes.json"
-_MAX_PEER_SPEED = 300.0
-"""Tokens per s and choice."""
+_MAX_SPEED = 300.0
+"""Tokens per s and choice that are believed unseen."""
 _UNSAMPLED, _SAMPLED_EVERY = 200, 11
 """Beyond so many answers of a class between two surveys, a sample gives its mean for less CPU time."""
 
@@ -101,7 +101,7 @@ class RequestSizer:
 
     def _tokens_of_peer(self, job: InFlightRequest) -> int:
         """A peer can claim any count. Hidden reasoning has no text, but it takes time."""
-        possible = max(round(_MAX_PEER_SPEED * self._executed_s(job) * job.facts.choices), job.attempt.evident_tokens)
+        possible = max(round(_MAX_SPEED * self._executed_s(job) * job.facts.choices), job.attempt.evident_tokens)
         return int(min(job.attempt.claimed_tokens, possible, (job.own_context or UNSEEN_TOKENS) * job.facts.choices))
 
     def _progress(self, job: InFlightRequest, size: Size) -> float:
@@ -109,7 +109,8 @@ class RequestSizer:
         if job.facts.stream and not (job.executor or job.may_hide_tokens):
             return self._tokens(job) / job.facts.choices
         view = self._runner.view
-        tokens = self._executed_s(job) * min(size.tokens_per_s, view.engine(job.engine).tokens_per_s)
+        step_s = max(view.fastest_step_s(job.engine, job.executor), 1.0 / size.tokens_per_s, 1.0 / _MAX_SPEED)
+        tokens = self._executed_s(job) / step_s
         return min(tokens, size.limit or job.own_context or view.max_context_tokens())
 
 

@@ -63,7 +63,7 @@ class LoadReporter:
         before = queue.waiting, queue.places
         if not queue.places:
             self._max_num_seqs = self._provider.load.profile.max_num_seqs
-        queue.update(load, holds_requests=self._provider.node.queued > 0)
+        queue.update(load, holds_requests=self._provider.node.queued > 0, foreseen=self._provider.load.record.waiting)
         if (queue.waiting, queue.places) != before:
             places = min(queue.places or self._max_num_seqs, self._max_num_seqs)
             self._runner.dispatch(EngineQueueing(self._index, queue.waiting, places))

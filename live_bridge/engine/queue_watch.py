@@ -1,4 +1,4 @@
-"""Notices a lasting queue inside an engine. A node that judges its load correctly holds such requests itself."""
+"""Notices a lasting queue inside an engine that the node's estimate does not explain."""
 
 import math
 
@@ -19,14 +19,14 @@ class QueueWatch:
         self._since_s = math.inf
         self._until_s = 0.0
 
-    def update(self, load: EngineLoad | None, *, holds_requests: bool) -> None:
-        """Take the engine's metrics, and whether requests wait for it in the node."""
+    def update(self, load: EngineLoad | None, *, holds_requests: bool, foreseen: int = 0) -> None:
+        """Take the engine's metrics, whether requests wait for it in the node, and how many the node expects to wait inside."""
         if load is None:
             self.waiting = self.places = 0
             self._since_s = math.inf
             return
         brief = 1 + load.running // 10
-        is_queueing = load.running > 0 and load.waiting > (0 if self.waiting else brief)
+        is_queueing = load.running > 0 and load.waiting > (0 if self.waiting else foreseen + brief)
         self._since_s = min(self._since_s, load.read_s) if is_queueing else math.inf
         self.waiting = load.waiting if load.read_s >= self._since_s + LASTING_S else 0
         has_room = load.waiting == 0 and (holds_requests or load.running >= self.places)

@@ -103,7 +103,7 @@ class SizeEstimator:
 
     def _class(self, level: int, name: str) -> SizeClass:
         classes = self._levels[level]
-        classes[name] = classes.pop(name, None) or SizeClass()
+        classes[name] = classes.pop(name) if name in classes else SizeClass()
         if len(classes) > MAX_CLASSES:
             del classes[next(iter(classes))]
         return classes[name]

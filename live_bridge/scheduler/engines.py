@@ -63,11 +63,6 @@ class OwnEngine:
         self.unknown_until_s = 0.0  # see DemandUnknown
 
     @property
-    def tokens_per_s(self) -> float:
-        """The speed of an answer in a usual batch."""
-        return 1.0 / float(decode_s(self.load.profile, *provider.REFERENCE_BATCH))
-
-    @property
     def proven_load(self) -> float:
         """The engines like this one that its requests need, as a lasting queue shows; 0 without one."""
         if not self.queue_inside or not self.load.running or self.load.is_down:

@@ -13,9 +13,10 @@ from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import payment, protocol
 from wwwserve.market.action import MASK_SIZE, TIERS
+from wwwserve.market.engine_model import decode_s
 from wwwserve.market.membership import Member
 from wwwserve.market.observation import OBSERVATION_SIZE
-from wwwserve.market.provider import RELEASED, SERVING, has_place
+from wwwserve.market.provider import REFERENCE_BATCH, RELEASED, SERVING, has_place
 
 
 class Balance(NamedTuple):
@@ -98,6 +99,14 @@ class SchedulerView:
         """Return the tokens that the engine's measured pace has given a running request; 0 without admission control."""
         slot = self._scheduler.slots.get(request)
         return 0 if slot is None else int(self._scheduler.world.request[slot].decoded)
+
+    def fastest_step_s(self, engine: int, peer: str = "") -> float:
+        """Return the time per token of an own engine when it is idle, or of a peer's, scaled by the pace that it publishes."""
+        profile = self._scheduler.engines[engine].load.profile
+        index = self._scheduler.peers.index.get(peer)
+        usual_s = decode_s(profile, *REFERENCE_BATCH)
+        pace_s = usual_s if index is None else self._scheduler.world.row[index].pace_s or usual_s
+        return float(decode_s(profile, 1, 0) * pace_s / usual_s)
 
     def is_at_risk(self, request: str) -> bool:
         return self._scheduler.market_router.is_at_risk(self._scheduler.slots[request])

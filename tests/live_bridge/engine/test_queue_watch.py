@@ -23,3 +23,10 @@ def test_only_a_lasting_queue_limits_the_batch(readings, expected):
     for number, (running, waiting) in enumerate(readings):
         watch.update(EngineLoad(running, waiting, 0.5, None, 5.0 * number), holds_requests=False)
     assert (watch.waiting, watch.places) == expected
+
+
+def test_a_queue_that_the_node_expects_corrects_nothing():
+    watch = QueueWatch()
+    for read_s in (0.0, 60.0):
+        watch.update(EngineLoad(20, 30, 1.0, None, read_s), holds_requests=True, foreseen=28)
+    assert watch.places == 0
