@@ -14,6 +14,7 @@ from live_bridge.tools import cluster_config
 from live_bridge.tools.scenario import FAILED
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.git_info import source
 from wwwserve.envs.config_files import scenario
 
 FOLDER = Path("runs/clients")
@@ -41,8 +42,8 @@ def play(seed: int, horizon_s: int, clients: str, *, streams: bool) -> dict[str,
     }
 
 
-def table(episodes: list[dict[str, Any]]) -> str:
-    rows = []
+def table(results: dict[str, Any]) -> str:
+    episodes, rows = results["episodes"], []
     for clients, label in CLIENTS.items():
         played = [episode for episode in episodes if episode["clients"] == clients]
         for world in ("simulator", "nodes") if played else ():
@@ -67,9 +68,10 @@ def main() -> None:
         for clients in args.clients:
             case = {"seed": seed, "horizon_s": 60 if args.quick else args.horizon_s, "clients": clients, "streams": args.streams}
             episodes.append(case | cached(FOLDER / f"{clients}-{seed}", [case, *sources], partial(play, **case)))
+    results = {"commit": source().commit, "episodes": episodes}
     if args.json:
-        write_results(args.json, {"episodes": episodes})
-    print(table(episodes))
+        write_results(args.json, results)
+    print(table(results))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import argparse
 import re
 from collections.abc import Callable, Collection
 
-from benchmarks import figures, routing, summaries
+from benchmarks import clients, figures, routing, sizes, summaries
 from benchmarks.baselines import report as baselines
 from benchmarks.collusion import report as collusion
 from benchmarks.elastic import report as elastic
@@ -152,6 +152,8 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "reserve_savings": reserve.savings,
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,
+    "clients": clients.table,
+    "sizes": sizes.table,
     "reserve_live": reserve.live_table,
     "outage": outage.tables,
     "soak": summaries.soak,
