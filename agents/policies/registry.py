@@ -203,6 +203,11 @@ def _levels(text: str) -> tuple[int, ...]:
     return tuple(int(part) for part in parts)
 
 
+def never_forwards(name: str) -> bool:
+    """Whether a name states the forward level `never`, as constant:4-0-4 does. It need not be a valid name."""
+    return re.match(r"constant:\s*\d+\s*[-,]\s*0+\s*[-,]", name) is not None
+
+
 def _did_you_mean(text: str) -> str:
     """Suggest the closest policy name, or list all."""
     known = [*_BUILT_IN, "constant:3-2-2", *trained()]

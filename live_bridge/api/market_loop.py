@@ -13,7 +13,7 @@ from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover
 from live_bridge.engine.scheduled_loop import ScheduledLoop
 from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Recourse, Rejected, Untried, after_no_executor
-from live_bridge.execution.attempt import Attempt
+from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.job import OWNERS_LIMITS, InFlightRequest
 from live_bridge.execution.request import PATHS
@@ -187,6 +187,9 @@ class MarketLoop(ScheduledLoop):
 
     def _idle_sellers(self) -> list[str]:
         facts = self.job.facts
+        has_failed_here = any(not one.peer and one.failure is not Failure.BUSY for one in self.job.attempts)
+        if self.runner.view.keeps_at_home(self.job.engines) and not has_failed_here:
+            return []
         if self.runner.view.balance().free_micro < payment.reserve_micro(self.runner.terms, facts.prompt, facts.most, facts.tier):
             return []
         records = [record for peer in self._sellers() if (record := self._market.node.directory.get(peer))]

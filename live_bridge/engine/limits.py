@@ -2,6 +2,7 @@
 
 from live_bridge.config import NodeSettings
 from live_bridge.scheduler.events import LimitsConfigured
+from wwwserve.agents.policies.registry import never_forwards
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
 from wwwserve.market.autoscaler.reserve import HEADROOM
@@ -34,6 +35,7 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         aligns_turns=True,
         counts_request_age=True,
         starts_warm=True,
+        never_forwards=never_forwards(settings.policy),
         always_keeps_reserve=bool(settings.reserve_target),
         make_or_buy=bool(settings.reserve_target) if capacity.make_or_buy is None else capacity.make_or_buy,
     )

@@ -134,6 +134,8 @@ class Autoscaler:
 
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> None:
         """Put a decision in force. Until it has seen demand, a provider runs its engines, as in the simulator."""
+        for engine, action in zip(self._engines, actions, strict=False):
+            engine.never_forwards = action[FORWARD] == 0
         if self.awaits_demand or (self.limits.is_provider and now < self._begun_s + FIRST_DEMAND_S):
             actions = [self._warm_up(engine, actions[min(engine.index, len(actions) - 1)]) for engine in self._engines]
         added = [power.START - 1] * (len(self._engines) - len(actions))  # since the policy was asked
@@ -147,7 +149,9 @@ class Autoscaler:
         """The reserve's mask makes a young market trade. An engine outside the reserve trades as its policy wants."""
         if not (self.limits.starts_warm and self.limits.reserve_target):
             return power.WARM_UP_ACTION
-        return (ALL_TIERS, 1, power.START) if engine.node.target else (wanted[ACCEPT], wanted[FORWARD], power.START)
+        if not engine.node.target:
+            return wanted[ACCEPT], wanted[FORWARD], power.START
+        return ALL_TIERS, 0 if self.limits.never_forwards else min(wanted[FORWARD], 1), power.START
 
     def start_for_new_policy(self, now: float) -> list[on.Command]:
         """Run and hold the engines that a restart would run: the new policy may never start what the old one has released."""

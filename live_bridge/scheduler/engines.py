@@ -61,6 +61,7 @@ class OwnEngine:
         self.turn = 0.0  # own requests that counted as its users', over its capacity
         self.queue_inside = 0  # requests in a lasting queue inside the engine
         self.unknown_until_s = 0.0  # see DemandUnknown
+        self.never_forwards = False  # by the policy's choice, not by that of the warm-up
 
     @property
     def proven_load(self) -> float:

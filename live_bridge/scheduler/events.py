@@ -409,6 +409,7 @@ class LimitsConfigured:
     always_keeps_reserve: bool = False  # also with one engine that cannot be released; False = as up to 0.10.0
     make_or_buy: bool = False  # as in the provider's record
     starts_warm: bool = False  # it trades, and publishes its forecasts in full, from the first request; False = as up to 0.12.0
+    never_forwards: bool = False  # the owner has fixed that level, which the reserve's mask may hide from decisions
 
 
 @dataclass(slots=True)

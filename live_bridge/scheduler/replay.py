@@ -94,6 +94,12 @@ def _add_measured_load(scheduler: Scheduler) -> None:
         engine.unknown_until_s = 0.0
 
 
+def _add_never_forwards(scheduler: Scheduler) -> None:
+    scheduler.autoscaler.limits.never_forwards = False
+    for engine in scheduler.engines:
+        engine.never_forwards = False
+
+
 MIGRATIONS = {
     1: upgrade_scheduler,
     2: _move_into_parts,
@@ -101,6 +107,7 @@ MIGRATIONS = {
     4: _add_learned_quotes,
     5: _name_parts_in_placement,
     6: _add_measured_load,
+    7: _add_never_forwards,
 }
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)

@@ -111,6 +111,13 @@ class SchedulerView:
     def is_at_risk(self, request: str) -> bool:
         return self._scheduler.market_router.is_at_risk(self._scheduler.slots[request])
 
+    def keeps_at_home(self, engines: Sequence[int]) -> bool:
+        """Whether a healthy one of a request's engines has the forward level `never`. Released ones count only if none runs."""
+        healthy = [one for one in self._scheduler.own_engines.able(engines) if not (one.load.is_down or one.node.overdue)]
+        running = [one for one in healthy if one.node.power != RELEASED]
+        is_fixed = self._scheduler.autoscaler.limits.never_forwards
+        return any(is_fixed or (one.never_forwards and not one.node.paper_rules) for one in running or healthy)
+
     def is_too_slow(self, tier: int, prompt_tokens: int, forecast_tokens: int, remaining_s: float) -> bool:
         return self._scheduler.is_too_slow(tier, prompt_tokens, forecast_tokens, remaining_s)
 

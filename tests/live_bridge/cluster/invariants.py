@@ -150,9 +150,11 @@ async def every_request_ends_once(cluster):
 
 @invariant
 async def requests_succeed_if_an_engine_is_able(cluster):
-    """The load always leaves room. An answer that has begun depends on its executor, and any other can move."""
+    """The load always leaves room. An answer that has begun depends on its executor, and any other can move, unless its
+    origin never forwards.
+    """
     for request in cluster.requests:
-        if request.is_complete or request.has_hung_up:
+        if request.is_complete or request.has_hung_up or request.was_kept_at_home:
             continue
         for member in cluster.members:
             is_candidate = member.id == request.served_by if request.has_begun else member.model == request.model

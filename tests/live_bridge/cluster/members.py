@@ -122,6 +122,11 @@ class Member:
         """Whether its engine runs, and its policy wants such work."""
         return bool(self._node.runner.view.gossip_row().hosts[-1])
 
+    @property
+    def keeps_at_home(self):
+        """Whether its policy's forward level is `never`, and it knows of no failure of its engine."""
+        return bool(self._node and self._node.ready) and self._node.runner.view.keeps_at_home(())
+
     async def back_up(self, folder):
         await ledger_cli._backup(argparse.Namespace(where=self.data_dir, to=folder))
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import orjson
 
+from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE
 from live_bridge.http.types import JSON
 
 from .members import Member
@@ -37,6 +38,7 @@ class UserRequest:
     body: bytes = b""
     connection_error: str = ""
     has_hung_up: bool = False
+    was_kept_at_home: bool = False  # its origin rejected it as late, under the forward level `never`
 
     def __str__(self):
         kind = "stream" if self.is_streamed else "request"
@@ -72,6 +74,7 @@ class UserRequest:
         }
         url = f"{self.origin.url}/v1/completions"
         self.sent_s = time.monotonic()
+        kept_at_first = self.origin.keeps_at_home
         try:
             async with asyncio.timeout(self.patience_s or PATIENCE_S) as limit:
                 with await client.request("POST", url, JSON, orjson.dumps(body), first_byte_timeout_s=PATIENCE_S) as reply:
@@ -86,5 +89,7 @@ class UserRequest:
         except asyncio.CancelledError:
             self.has_hung_up = True
         self.ended_s = time.monotonic()
+        is_late = EXPECTED_LATE.encode() in self.body or TOO_LATE.encode() in self.body
+        self.was_kept_at_home = is_late and self.model == self.origin.model and (kept_at_first or self.origin.keeps_at_home)
         LOG.info("%s", self, extra={"id": self.id, "served_by": self.served_by[:8]})
         return self
