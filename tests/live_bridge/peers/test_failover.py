@@ -1,17 +1,23 @@
-"""Policies and guards never make an honest user's request fail while an able engine is idle."""
+"""Policies and guards never make an honest user's request fail while an able engine is idle, except the forward level `never`."""
 
 import asyncio
+from dataclasses import asdict
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from live_bridge.config import load_terms
+from live_bridge.api.market_loop import MarketLoop
+from live_bridge.config import load_terms, node_settings
+from live_bridge.engine.limits import limits_for
 from live_bridge.engine.speed import Served
+from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS, MAX_BY_MEMBER, AbandonedStarts
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.view import SchedulerView
 from tests.live_bridge.real_nodes import Engine, running_nodes, status, steady
-from tests.live_bridge.schedulers import PATIENT, scheduler
+from tests.live_bridge.schedulers import NEVER, PATIENT, PROFILE, SOMETIMES, scheduler
+from wwwserve.market.action import NO_LIMIT
 
 DECLINES_ALL = "constant:0-0-4"
 
@@ -28,6 +34,51 @@ async def test_an_idle_seller_serves_what_the_buyers_engine_cannot_whatever_the_
         own.end()
         answers = await asyncio.gather(nodes.ask(model="stub", service_tier="priority"), nodes.ask())
         assert [answer[0] for answer in answers] == [200, 200] and len(idle.asked) == 3
+
+
+def asks_idle_seller(node, engines=(), attempts=()):
+    job = Mock(engines=engines, attempts=attempts, facts=Mock(prompt=10, most=10, tier=PATIENT))
+    loop = Mock(job=job, runner=Mock(view=SchedulerView(node), terms=node.world.terms[0]), _sellers=lambda: ["ann"])
+    loop._market.node.directory = {"ann": Mock(id="ann", wait_s=0.0, capacity=None)}
+    return MarketLoop._idle_sellers(loop) == ["ann"]
+
+
+@pytest.mark.parametrize("market", ["open", "quotes", "wwwserve"])
+@pytest.mark.parametrize("event", [on.EngineDown(), on.EnginePaused(0, True), on.FallbackActive(), on.PolicyDecided(*SOMETIMES)])
+def test_never_asks_no_idle_seller_while_the_level_holds_and_the_engine_is_healthy(market, event):
+    node = scheduler(policy=NEVER, terms=load_terms(market))
+    assert not asks_idle_seller(node) and not asks_idle_seller(node, attempts=[Attempt(failure=Failure.BUSY)])
+    assert asks_idle_seller(node, attempts=[Attempt(failure=Failure.ERROR)])
+    node.handle(event, 1.0)
+    assert asks_idle_seller(node)
+
+
+def test_never_holds_for_the_requests_that_its_engine_can_serve():
+    node = scheduler()
+    for event in on.EngineAdded(1, asdict(PROFILE)), on.EngineUp(1), on.PolicyDecided(*SOMETIMES, [NEVER]):
+        node.handle(event, 0.0)
+    assert asks_idle_seller(node, [0]) and not asks_idle_seller(node, [0, 1])
+    node.handle(on.EngineDown(0), 1.0)
+    assert not asks_idle_seller(node)
+
+
+@pytest.mark.parametrize(
+    ("policy", "decided", "forwards"),
+    [
+        ("constant:4-0-4", SOMETIMES, False),
+        ("constant:4,0,4,2", SOMETIMES, False),
+        ("random", NEVER, False),
+        ("constant:0-2-0", SOMETIMES, True),
+    ],
+)
+def test_the_warm_up_keeps_never_even_if_the_reserve_has_masked_it(policy, decided, forwards):
+    node = scheduler(terms=load_terms("open"))
+    settings = node_settings(
+        None, {"market": "open", "policy": policy, "capacity.miss_cost": 1, "capacity.target_attainment": 0.99}
+    )
+    for event in limits_for(settings), on.PolicyDecided(*decided):
+        node.handle(event, 0.0)
+    assert (node.node.forward_above[PATIENT] < NO_LIMIT) == asks_idle_seller(node) == forwards
 
 
 def test_only_a_request_with_a_deadline_is_at_risk_behind_a_long_queue():
