@@ -18,7 +18,7 @@ from benchmarks.live import report as live
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
 from benchmarks.outage import report as outage
-from benchmarks.owners import make_or_buy
+from benchmarks.owners import report as owners
 from benchmarks.paper import report as paper
 from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
 from benchmarks.quote import nodes as quote_nodes
@@ -133,6 +133,7 @@ WRITERS: dict[str, Callable[[], str]] = {
     "scheduling": scheduling,
     "misbehaviour": misbehaviour,
     "model_weights": summaries.model_weights,
+    "limits": summaries.limits,
 }
 TABLES: dict[str, Callable[[Found], str]] = {
     **quote.TABLES,
@@ -156,6 +157,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "sizes": sizes.table,
     "reserve_live": reserve.live_table,
     "outage": outage.tables,
+    "purchase": outage.cost_table,
     "soak": summaries.soak,
     "forecast": summaries.forecast,
     "plan_latency": summaries.plan_latency,
@@ -170,10 +172,14 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "dispatch": games.dispatch_table,
     "dispatch_live": games.live_table,
     "heads": games.heads_tables,
+    "served": served.default_table,
     "providers": served.providers_table,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,
-    "make_or_buy": make_or_buy.table,
+    "owners": owners.days_table,
+    "make_or_buy": owners.make_or_buy_table,
+    "week": owners.week_table,
+    "owners_among_strangers": owners.strangers_table,
     "check": live.check_tables,
     "check_headline": live.headline_table,
     "sizing": live.sizing_table,
@@ -187,6 +193,7 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
+    "served: simulator/served-default": ("^(?!.*(as trained|always on))", ()),
     "providers: simulator/served-providers": ("", ("`ppo_provider_v3`",)),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),

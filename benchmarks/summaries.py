@@ -6,8 +6,9 @@ import numpy as np
 
 from benchmarks.measure import spread
 from benchmarks.plan.models import PUBLISHED_GB, shape_of
-from benchmarks.published import Found
+from benchmarks.published import Found, kept
 from benchmarks.soak import final_growth
+from wwwserve.agents.benchmark.reports import markdown
 
 
 def soak(result: Found) -> str:
@@ -104,3 +105,17 @@ def whole_episode(result: Found) -> str:
         f"Over a whole episode, {market['nodes']} nodes attain {busy['attainment']:.3f}{late} and the simulator "
         f"{busy['simulated']:.3f} (`{result['command']}`)."
     )
+
+
+def limits() -> str:
+    """Write the worst loss and the mean cost of each policy in the three runs of `benchmarks.markets.limits`."""
+    runs = {"formula": "limits", "no limits": "limits-none", "formula, slow engines": "limits-slow"}
+    policies = {f"`{name}`": name for name in ("ppo_provider_v4", "ppo_provider_v3", "ppo_provider_v2", "ppo_provider")}
+    policies["releases whenever it may"] = "benchmarks.markets.limits:Eager"
+
+    def scores(run: str, policy: str) -> str:
+        lost, cost, _ = np.transpose(kept(f"simulator/{run}")[policy])
+        return f"{lost.max():.1f}, {cost.mean():.2f}"
+
+    rows = [[label, *(scores(run, policy) for run in runs.values())] for label, policy in policies.items()]
+    return markdown(["most points lost, GPU cost", *runs], rows)

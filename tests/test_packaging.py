@@ -119,7 +119,7 @@ def test_tests_and_benchmarks_find_what_they_import_in_the_dev_extra() -> None:
     used = imported("tests", "benchmarks") - tests - former - {"tests", "benchmarks", "docs", "examples"}
     elsewhere = {"packaging", "anthropic", "gguf", "langchain-openai", "llm"}  # pytest's, and what `make clients` installs
     elsewhere |= {"tokenizers", "transformers"}  # in the environment of vLLM
-    brought = {"llvmlite", "griffe"}  # by numba and mkdocstrings
+    brought = {"llvmlite", "griffe", "jinja2"}  # by numba and mkdocstrings
     assert used - ranges(WHOLE, *WHOLE["optional-dependencies"]).keys() - brought - elsewhere == set()
 
 

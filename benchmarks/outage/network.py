@@ -13,6 +13,7 @@ from typing import Any
 
 import orjson
 
+from benchmarks.measure import ROOT
 from live_bridge import control
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON, HttpError
@@ -30,6 +31,7 @@ LINE = 50_000
 
 @dataclass
 class Answer:
+    first_byte_s: float = 0.0
     latency_s: float = 0.0
     is_bought: bool = False
     error: str = ""
@@ -89,11 +91,12 @@ class Network:
             async with asyncio.timeout(60.0):
                 with await self.client.request("POST", url, JSON, orjson.dumps(body)) as reply:
                     async for piece in reply:
+                        answer.first_byte_s = answer.first_byte_s or time.monotonic() - sent_s
                         content += piece
         except (HttpError, TimeoutError) as error:
             answer.error = repr(error)
         else:
-            if reply.status != 200 or b'"error"' in content or b"[DONE]" not in content:
+            if reply.status != 200 or b'"error"' in content or (body["stream"] and b"[DONE]" not in content):
                 answer.error = f"{reply.status}: {content[-300:].decode(errors='replace')}"
             answer.is_bought = not answer.error and reply.header(b"x-served-by") == self.seller_id.encode()
         answer.latency_s = time.monotonic() - sent_s
@@ -113,8 +116,10 @@ class Network:
 
 
 @asynccontextmanager
-async def running_network(folder: Path, model: str, members: dict[str, dict[str, Any]]) -> AsyncIterator[Network]:
-    """`members` are the settings of `keeper`, `seller` and `buyer`, in this order."""
+async def running_network(
+    folder: Path, model: str, members: dict[str, dict[str, Any]], source: Path = ROOT
+) -> AsyncIterator[Network]:
+    """Run the code in `source`. `members` are the settings of `keeper`, `seller` and `buyer`, in this order."""
     async with HttpClient() as client, LocalCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster:
         network = Network(client, cluster, folder, model)
         for name, settings in members.items():
@@ -122,7 +127,8 @@ async def running_network(folder: Path, model: str, members: dict[str, dict[str,
             defaults: dict[str, Any] = {"members": dict.fromkeys(("address", "listen"), f"127.0.0.1:{public}")}
             if name != "keeper":
                 defaults["join"] = [await network.command("keeper", "invite", PATIENCE_S)]
-            network.nodes[name] = node(name, folder / name, port, defaults | settings)
+            process = node(name, folder / name, port, defaults | settings)
+            network.nodes[name] = process._replace(words=("env", "-C", str(source), *process.words))
             await network.start(name)
         network.seller_id = (await network.get("seller"))["id"]
         await network.command("keeper", "line", "buyer", LINE * MICRO)

@@ -6,12 +6,10 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.measure import command_line
-from benchmarks.published import Found
+from benchmarks.owners import report
 from benchmarks.study import DAYS, FIRST_SEED, RESERVE, ResultFile, simulation_of
-from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.policies.policy import load, mix_policies
-from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.envs.config_files import scenario
 
 PEERS = {
@@ -37,27 +35,17 @@ def play(market: Path, owner: str, peers: str, *, make_or_buy: bool) -> list[flo
     return [round(trajectory.unshaped_rewards[0, 0] / rent, 4), round(attained / (attained + missed), 5)]
 
 
-def table(results: Found) -> str:
-    rows = []
-    for peers, limits in results["peers"].items():
-        for limit, markets in limits.items():
-            gains, attained = np.transpose([np.subtract(played, results["alone"][name]) for name, played in markets.items()])
-            figures = f"{gains.min():+.2f}", f"{np.median(gains):+.2f}", f"{100 * attained.min():+.1f}"
-            rows.append([peers, limit, f"{(gains < -0.05).sum()} of {len(gains)}", *figures])
-    return markdown(["peers", "limit", "loses over 0.05", "worst gain", "median gain", "worst attainment, points"], rows)
-
-
 def main() -> None:
     args = command_line("owners.make_or_buy", __doc__, "one market").parse_args()
     file = ResultFile(args.json)
     for market in MARKETS[: 1 if args.quick else None]:
-        inputs = scenario(str(market)), OPEN_POLICY, PEERS, {"reserve": "learned"}, "benchmarks.owners.make_or_buy:main"
+        inputs = scenario(str(market)), report.SHIPPED, PEERS, {"reserve": "learned"}, "benchmarks.owners.make_or_buy:main"
         file.update(("alone", market.stem), inputs, partial(play, market, "local_only", "local_only", make_or_buy=False))
         for title, peers in PEERS.items():
             for limit in "off", "on":
-                run = partial(play, market, OPEN_POLICY, peers, make_or_buy=limit == "on")
+                run = partial(play, market, report.SHIPPED, peers, make_or_buy=limit == "on")
                 file.update(("peers", title, limit, market.stem), inputs, run)
-    print(table(file.current))
+    print(report.make_or_buy_table(file.current))
 
 
 if __name__ == "__main__":

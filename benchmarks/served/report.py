@@ -2,12 +2,37 @@
 
 import numpy as np
 
+from benchmarks.baselines.report import FORMATS, format_means, lead
 from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.served import standard_error
+from wwwserve.agents.evaluation.statistics import Array, cell
 from wwwserve.agents.policies.registry import OPEN_POLICY
 
 CONTROL = "constant"
+_HEADLINE = {
+    "as trained": ("PPO with the formula, as trained", "none"),
+    "fallback": ("PPO with the formula", "fallback"),
+    "learned": ("PPO with the formula", "learned"),
+    OPEN_POLICY: ("shipped provider", "learned"),
+    CONTROL: ("constant that releases whenever it may", "learned"),
+    "always_on": ("shared GPUs, always on", "none"),
+    "local_only": ("no sharing", "none"),
+}
+
+
+def _episodes(results: Found, name: str, metric: str) -> Array:
+    """Return (training runs, episodes)."""
+    return np.array([played[name][metric] for played in (results["others"], *results["seeds"].values()) if name in played])
+
+
+def default_table(results: Found) -> str:
+    scores = {name: {key: _episodes(results, name, key) for key in FORMATS} for name in _HEADLINE}
+    rows = [
+        [*label, *format_means(scores[name]), "" if name == CONTROL else cell(lead(scores, name, CONTROL), "+,.0f")]
+        for name, label in _HEADLINE.items()
+    ]
+    return markdown(["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"], rows)
 
 
 def providers_table(results: Found) -> str:
@@ -55,4 +80,4 @@ def stress_table(results: Found) -> str:
     return markdown(["stress: attainment, GPU cost", *cases["none"]], rows)
 
 
-TABLES = {"providers": providers_table, "finetune": finetune_table}
+TABLES = {"default": default_table, "providers": providers_table, "finetune": finetune_table}

@@ -8,6 +8,7 @@ import pytest
 from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, lead, open_scores
 from benchmarks.baselines.rules import RULES, Rule
 from benchmarks.baselines.search import evolve
+from benchmarks.owners.report import days_table
 from benchmarks.published import kept
 from wwwserve import RunConfig, configure, load
 from wwwserve.agents.benchmark.entries import play
@@ -61,3 +62,8 @@ def test_with_the_formula_ppo_is_level_with_the_tuned_rules():
         assert gain.low < 0 < gain.high
     assert lead(scores, CENTRAL_RULE, "tuned_autoscaler").low > 0
     assert lead(scores, NODE_RULE, "pricing_rule").low > 0
+
+
+def test_owners_with_small_losses_are_counted():
+    day = {"attainment": 1, "gpu_cost": 1, "gains": [-0.01, 0.0, 0.2], "gain_among_gougers": 0.1}
+    assert "1 of 3" in days_table({"days": {"policy": {"market": day}}})

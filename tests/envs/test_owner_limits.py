@@ -9,30 +9,13 @@ from benchmarks import overload
 from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, TARGET, simulation_of
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
 from wwwserve.agents.policies.policy import load, mix_policies
-from wwwserve.agents.policies.rules import specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario, terms
-from wwwserve.market.action import COMMIT, LEVELS, mask_index
+from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MICRO
-from wwwserve.market.observation import OBSERVATION_SIZE
-from wwwserve.market.power import RELEASE
 from wwwserve.market.provider import RELEASED, SERVING, STARTING
 
-EAGER = f"{__name__}:Eager"
-
-
-class Eager:
-    """Routes like `always_on`, but releases whenever it may: it shows what the limits do alone."""
-
-    observation_version = 3
-
-    def reset(self, decision_interval_s):
-        pass
-
-    def act(self, observation, mask):
-        levels = specialist_with_quotes(observation[:, :OBSERVATION_SIZE])
-        levels[mask[:, mask_index(COMMIT, RELEASE)] == 1, COMMIT] = RELEASE
-        return within_mask(levels, mask)
+EAGER = "benchmarks.markets.limits:Eager"
 
 
 def market(name, **settings):

@@ -1,0 +1,63 @@
+"""Tables of the results of `python -m benchmarks.owners`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.statistics import cell, estimate, mean
+
+SHIPPED = "ppo_provider_v4"
+
+
+def _label(name: str) -> str:
+    return name.replace("seed_", f"`{SHIPPED}`, seed ") if name.startswith("seed_") else f"`{name}`"
+
+
+def _losers(gains: np.ndarray) -> str:
+    return f"{(gains < 0).sum()} of {len(gains)}"
+
+
+def days_table(results: Mapping[str, Any]) -> str:
+    rows = []
+    for name, markets in results["days"].items():
+        keys = "attainment", "gpu_cost", "gains", "gain_among_gougers"
+        attainment, cost, *gains = (np.hstack([day[key] for day in markets.values()]) for key in keys)
+        rows.append([_label(name), f"{attainment.mean():.2%}", f"{cost.mean():.3f}", *map(_losers, gains)])
+    return markdown(["five days", "attainment", "GPU cost", "owners who lose", "among gougers"], sorted(rows))
+
+
+def make_or_buy_table(results: Mapping[str, Any]) -> str:
+    rows = []
+    for peers, limits in results["peers"].items():
+        for limit, markets in limits.items():
+            gains, attained = np.transpose([np.subtract(played, results["alone"][name]) for name, played in markets.items()])
+            figures = f"{gains.min():+.2f}", f"{np.median(gains):+.2f}", f"{100 * attained.min():+.1f}"
+            rows.append([peers, limit, _losers(gains + 0.05), *figures])
+    return markdown(["peers", "limit", "loses over 0.05", "worst gain", "median gain", "worst attainment, points"], rows)
+
+
+def week_table(results: Mapping[str, Any]) -> str:
+    rows = []
+    for name, week in results["week"].items():
+        rows.append([f"`{name}`: credit, $", *(f"{min(day):.0f} to {max(day):.0f}" for day in week["credit"])])
+        rows.append(["attainment", *(f"{day:.1%}" for day in week["attainment"])])
+    return markdown(["day", *map(str, range(1, len(rows[0])))], rows)
+
+
+def strangers_table(results: Mapping[str, Any]) -> str:
+    """Average each episode over the populations, and show only the best constant."""
+    rewards = {name: np.mean([*populations.values()], axis=0) for name, populations in results["strangers"].items()}
+    constant = max(rewards.keys() - results["days"].keys(), key=lambda name: rewards[name].mean())
+    trained = [name for name in results["days"] if name == SHIPPED or name.startswith("seed_")]
+    rows = [
+        [
+            _label(name),
+            f"{rewards[name].mean():.0f}",
+            *(cell(estimate(rewards[one] - rewards[name], mean), "+.0f") for one in trained),
+        ]
+        for name in (*results["days"], constant)
+        if name not in trained
+    ]
+    return markdown(["among strangers", "reward", *(f"lead of {_label(name)}" for name in trained)], rows)
