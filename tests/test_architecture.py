@@ -54,7 +54,7 @@ PROGRAMS = {
     "wwwserve.agents.training.run_config": {"envs"},
     **{
         f"wwwserve.agents.training.{name}": {"envs"}
-        for name in ("commands", "outputs", "quote_stage", "recipes", "run_settings", "view")
+        for name in ("commands", "outputs", "quote_stage", "readings", "recipes", "run_settings", "view")
     },
     "wwwserve.agents.training.tune": {"train"},
 }

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
+from wwwserve.agents.training.readings import READ, reading_digests, scenario_digests
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.stored_lengths import INPUTS_FILE, is_newer, log_record, read_digests
@@ -28,12 +29,16 @@ class Inputs:
         paths = {key: Path(self._values[key]).expanduser() for key in self._digests}
         self._files = {key: path for key, path in paths.items() if path.is_file()}
         self._logs = {key: value for name in run.env.workloads for key, value in _log_record(run, name).items()}
+        self._readings = reading_digests(asdict(run))
+        for key, name in self._values.items():
+            if _setting(key) in {"scenario", "mixture"}:
+                self._readings |= scenario_digests(key, name)
 
     def write(self, folder: Path, earlier: Path | None = None) -> None:
         """Record the digests. Those of logs that were not read again are taken from the `earlier` folder."""
         stored = read_digests(earlier) if earlier else {}
         logs = {key: value for key, value in stored.items() if key.endswith((".lengths.log", ".lengths.format"))}
-        write_results(folder / INPUTS_FILE, self._digests | logs | self._logs)
+        write_results(folder / INPUTS_FILE, self._digests | logs | self._logs | self._readings)
 
     def unchanged_files(self, folder: Path) -> list[str]:
         """Return the keys whose file has the recorded content, even if its path differs."""
@@ -41,12 +46,15 @@ class Inputs:
         return [key for key in self._files if stored.get(key) == self._digests[key]]
 
     def describe_changes(self, folder: Path) -> str | None:
-        """Name the inputs whose content differs from the record in `folder`. A missing file is not a change."""
+        """Name the inputs whose content or reading differs from the record in `folder`. A missing file is not a change."""
         stored = read_digests(folder)
         own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
         changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]
-        settings = ", ".join(f"{key}={self._values[key]}" for key in changed)
-        return f"the content of {settings} has changed since {folder} was started" if changed else None
+        reread = [key.partition(READ)[0] for key, reading in self._readings.items() if stored.get(key, reading) != reading]
+        settings = ", ".join(f"{key}={self._values[key]}" for key in changed or reread)
+        if changed:
+            return f"the content of {settings} has changed since {folder} was started"
+        return f"this release reads other demand from {settings} than the one that started {folder}" if reread else None
 
     def refuse_changes(self, folder: Path, way_out: str) -> None:
         changes = self.describe_changes(folder)
@@ -96,7 +104,10 @@ def _flatten(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
         yield key, str(value)
 
 
+def _setting(key: str) -> str:
+    return key.rstrip(".0123456789").rpartition(".")[2]  # without the index in a list
+
+
 def _content_digest(value: str, key: str = "") -> str | None:
-    setting = key.rstrip(".0123456789").rpartition(".")[2]  # without the index in a list
-    contents = list(named_contents(value, setting))
+    contents = list(named_contents(value, _setting(key)))
     return digest(contents, ()) if contents else None

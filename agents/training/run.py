@@ -20,6 +20,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.former_defaults import as_begun, is_of_earlier_release, with_former_defaults
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
+from wwwserve.agents.training.readings import with_former_readers
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.resume import (
     AUTO,
@@ -112,6 +113,8 @@ def train_in(
     from wwwserve.agents.training.stages import learn_export_evaluate
 
     run = keep_shipped_policy(run)
+    if run.resume or not (folder / "config.yaml").exists():  # a new run may join a sweep
+        run = with_former_readers(run, run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder)
     announce_test_days(run)
     resumed, state = _prepare_folder(run, folder)
     state.legs.append((resumed.steps if resumed else 0, command or default_command(asdict(run))))

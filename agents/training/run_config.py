@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
+from wwwserve.agents.training.readings import restore_readers
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
 from wwwserve.agents.training.resume import resume_path, run_folder_of, with_stored_settings
 from wwwserve.agents.training.run_settings import RunSettings
@@ -34,6 +35,8 @@ FLEET_BASELINES = FLEET.other_baselines
 @dataclass(frozen=True, kw_only=True)
 class RunConfig(RunSettings):
     """conf/config.yaml and the files of its groups."""
+
+    restore_readers = staticmethod(restore_readers)  # for `configure`
 
     @staticmethod
     def complete_overrides(overrides: Sequence[str]) -> Sequence[str]:

@@ -1,8 +1,9 @@
 """A stored run, sweep or search continues with what it has read from a log, however the same bytes are read today."""
 
+import json
 import os
 import sys
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,10 +12,10 @@ import yaml
 
 from wwwserve.agents.training import cli, stages, tune
 from wwwserve.agents.training.run import RunConfig, train
-from wwwserve.conf import read_yaml
+from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs.demand import trace_lengths
+from wwwserve.envs.demand import recorded, trace_lengths, traces
 from wwwserve.former_names import without_unused
 
 pytestmark = pytest.mark.e2e
@@ -112,6 +113,78 @@ def test_a_run_of_0_10_0_keeps_reading_its_trace_as_plain(runs):
     assert (
         len(runs) == 3 and read_yaml(Path("job/config.yaml"))["env"]["providers"][0]["demand"]["trace_format"]["format"] == "plain"
     )
+
+
+TRACE_LINE = "env=trace-azure env.providers.0.demand.trace=log.csv tracking=none agents=paper resume=auto".split()
+ODD_TRACE = "arrival_s,input_tokens,cached_tokens,output_tokens,run_type\n1,20,980,10,chain\n2,20,980,10,llm\n"
+PROMPTS = {"0.10.0": [20, 20], "0.11.0": [1000], "0.12.0": [20, 20], "today": [1000, 1000]}
+
+
+def store_as(release, folder):
+    """Leave in a run what that release has stored."""
+    record = folder / ".inputs.json"
+    if release != "today":
+        record.write_text(json.dumps({key: value for key, value in read_yaml(record).items() if "read_with" not in key}))
+    if release == "0.10.0":
+        record.unlink()
+    if release == "0.11.0":
+        (folder / ".hydra/config.yaml").unlink(missing_ok=True)
+
+
+def played(run):
+    demand = run.env.providers[0].demand
+    return traces.played_rows(demand.trace, 1, 100, form=demand.trace_format)[0][:, 1].tolist()
+
+
+@pytest.mark.parametrize("release", ["0.11.0", "0.12.0", "today"])
+def test_a_run_keeps_its_requests_through_every_restart(runs, release):
+    Path("log.csv").write_text(ODD_TRACE)
+    line = [*TRACE_LINE, "hydra.run.dir=job"]
+    cli.main(line)
+    store_as(release, Path("job"))
+    for seeds in 3, 4:
+        runs.append(configure(RunConfig, ["resume=job"]))
+        cli.main([*line, f"eval_seeds={seeds}"])
+    assert [*map(played, runs)] == [PROMPTS["today"], *[PROMPTS[release]] * 4]
+
+
+@pytest.mark.parametrize("release", ["0.10.0", "0.11.0"])
+def test_a_run_from_python_keeps_its_requests_and_its_folder(runs, release):
+    Path("log.csv").write_text(ODD_TRACE)
+    run = configure(RunConfig, TRACE_LINE)
+    train(run)
+    [folder] = Path("runs/auto").iterdir()
+    store_as(release, folder.rename("runs/auto/earlier"))
+    train(run)
+    train(run)
+    assert [*map(played, runs[1:])] == [PROMPTS[release]] * 2
+
+
+def test_a_run_that_joins_a_sweep_plays_its_requests(runs):
+    Path("log.csv").write_text(ODD_TRACE)
+    line = ["-m", *TRACE_LINE, "hydra.sweep.dir=sweep"]
+    cli.main([*line, "seed=0"])
+    store_as("0.12.0", next(Path("sweep").glob("0_*")))
+    cli.main([*line, "seed=0,1"])
+    assert [*map(played, runs[1:])] == [PROMPTS["0.12.0"]]
+
+
+def test_a_run_of_0_11_0_keeps_its_steady_counter(runs):
+    Path("log.csv").write_text("t_s,total_requests\n" + "".join(f"{60 * minute},{30 * minute}\n" for minute in range(1440)))
+    run = configure(RunConfig, "env=recorded env.recorded.source=log.csv tracking=none agents=always_on resume=auto".split())
+    train(run, Path("job"))
+    store_as("0.11.0", Path("job"))
+    train(replace(run, eval_seeds=3), Path("job"))
+    assert [recorded.own_table("log.csv", one.env.recorded.format).counts.max() for one in runs] == [30 * 1439, 30]
+
+
+def test_a_later_reader_cannot_change_the_demand_of_a_run_silently(monkeypatch):
+    run = configure(RunConfig, TRACE_LINE)
+    train(run)
+    read = traces.played_rows
+    monkeypatch.setattr(traces, "played_rows", lambda *args: [2 * rows for rows in read(*args)])
+    with pytest.raises(ConfigError, match=r"reads other demand from .*trace=log.csv"):
+        train(run)
 
 
 def test_an_unset_format_changes_no_digest_of_a_benchmark_entry():

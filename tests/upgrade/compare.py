@@ -57,6 +57,7 @@ def run_all(old, new, folder):
         probe(sources[release], [("search", "search", arguments)], folders[release])
         searches.append((f"stored: a search of {release}", "continued_search", arguments))
         truths[searches[-1][0]] = {"the stored lengths": {"trials": 2, "readings": 1}}
+    former_readings = [case for release in releases for case in inputs.as_read_by(release, generated)]
     files = files_up_to(old)
     shipped = [*inputs.shipped_cases(files), *inputs.command_line_cases(files, moved_files(old, new))]
 
@@ -64,10 +65,16 @@ def run_all(old, new, folder):
         source, own = sources[revision], folders[revision]
         if revision not in {old, new}:
             return probe(source, generated, own)
-        return probe(source, generated + searches + shipped, own) | reloads.run(source, own / "nodes")
+        continued = former_readings if revision is None else []
+        return probe(source, generated + searches + shipped + continued, own) | reloads.run(source, own / "nodes")
 
     with ThreadPoolExecutor() as pool:
         *results, latest = pool.map(run, [*releases, new])
+    for release, read in zip(releases, results, strict=True) if new is None else ():
+        for name, *_ in inputs.as_read_by(release, generated):
+            before = read[name.partition(", ")[2]]
+            if before["outcome"] == "accepted":
+                results[-1][name] = before
     return dict(zip(releases, results, strict=True)), latest, truths
 
 

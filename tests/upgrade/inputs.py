@@ -43,6 +43,14 @@ def generated_cases(folder):
     return cases, truths
 
 
+def as_read_by(release, generated):
+    """Repeat the cases with the setting that a stored run of this release gets. They must give that release's results."""
+    keys = {"0.11.0": {"read_requests": "format", "read_counts": "values"}, "0.12.0": {"read_requests": "format"}}.get(release, {})
+    for name, function, (file, settings) in generated:
+        if function in keys:
+            yield f"stored: a run of {release}, {name}", function, [file, {keys[function]: release} | settings]
+
+
 def shipped_cases(files):
     """Read each shipped file by its name and by its path."""
     for name in POLICIES_WITHOUT_FILES:

@@ -23,7 +23,7 @@ from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - progr
 from wwwserve.conf.files import find_file, locate, parse_yaml, scenario_for
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
-from wwwserve.conf.stored_lengths import restore_lengths
+from wwwserve.conf.stored_lengths import continued_run, restore_lengths
 from wwwserve.conf.unused import warn_of_unused
 from wwwserve.conf.validation import NONE, warn_once
 
@@ -160,7 +160,11 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise _unresolved(error, _layers(values, hydra_config, config)) from None
-    restore_lengths(plain, _resumed_folder(values, hydra_config), getattr(kind, "log_has_changed", lambda *_: False))
+    resumed = continued_run() or _resumed_folder(values, hydra_config)
+    restore_lengths(plain, resumed, getattr(kind, "log_has_changed", lambda *_: False))
+    restore_readers = getattr(kind, "restore_readers", None)
+    if resumed and restore_readers:
+        restore_readers(plain, resumed)
     settings = validate(kind, plain, _layers(values, hydra_config, config).locate)
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())

@@ -7,15 +7,55 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from wwwserve.conf.files import read_yaml, stored_scenario
 from wwwserve.conf.validation import ConfigError, warn_once
 
 INPUTS_FILE = ".inputs.json"
 """The digests of a run's files. Runs up to 0.10.0 lack it, and in those of 0.11.0 it lacks the logs of lengths."""
+FORMER_READERS = ("0.10.0", "0.11.0", "0.12.0")
+"""As the format of a file of demand, each selects the rules of that release."""
 _PLAIN = {"format": "plain"}
 _CONTINUED = ContextVar[tuple[Path | None, Path | None]]("continued", default=(None, None))
+
+
+class DemandFile(NamedTuple):
+    """A trace or a file of counts in plain settings."""
+
+    path: str
+    section: dict[str, Any]  # the settings that name it
+    format_key: str | None  # of its format in `section`; None if that is the format
+    reader_key: str  # of the setting in its format that takes one of FORMER_READERS
+
+    @property
+    def format(self) -> Any:
+        return (self.section.get(self.format_key) or {}) if self.format_key else self.section
+
+    @property
+    def reader(self) -> Any:
+        return _entry(self.format, self.reader_key)
+
+    def set_reader(self, reader: str | None) -> None:
+        change = {self.reader_key: reader}
+        self.section.update({self.format_key: self.format | change} if self.format_key else change)
+
+
+def demand_files(settings: Any) -> dict[str, DemandFile]:
+    """Find them in unchecked settings, by the dotted key of their path."""
+    files = {
+        f"env.providers.{index}.demand.trace": DemandFile(_entry(demand, "trace"), demand, "trace_format", "format")
+        for index, demand in enumerate(_demands(settings))
+    }
+    recorded = _entry(settings, "env", "recorded")
+    files["env.recorded.source"] = DemandFile(_entry(recorded, "source"), recorded, None, "values")
+    for key in "agents", "drawn_markets":
+        files[f"{key}.demand"] = DemandFile(_entry(settings, key, "demand"), _entry(settings, key), "demand_format", "values")
+    return {key: file for key, file in files.items() if isinstance(file.path, str) and isinstance(file.format, dict)}
+
+
+def continued_run() -> Path | None:
+    return _CONTINUED.get()[0]
 
 
 @contextmanager
@@ -97,17 +137,29 @@ def _restore_plain_traces(settings: Any, run: Path) -> None:
 
 
 def as_stored_in(run: Path, settings: Any) -> Any:
-    """Copy settings as plain values, without the format that a run of 0.10.0 or earlier gets when it continues."""
+    """Copy settings as plain values, without the format that a run of an earlier release gets when it continues."""
     settings = json.loads(json.dumps(settings, default=str))
     for demand in () if (run / INPUTS_FILE).exists() else _demands(settings):
-        if {key: value for key, value in (_entry(demand, "trace_format") or {}).items() if value} == _PLAIN:
+        if stated(_entry(demand, "trace_format") or {}) == _PLAIN:
             demand["trace_format"] = None
+    files = demand_files(settings)
+    stored = demand_files(read_yaml(run / "config.yaml")) if files and (run / "config.yaml").exists() else {}
+    for key in files.keys() & stored.keys():
+        file, former = files[key], stored[key]
+        if any((file.reader, former.reader) in ((None, reader), (reader, None)) for reader in FORMER_READERS):
+            file.set_reader(former.reader)
+            if file.format_key and stated(file.format) == stated(former.format):
+                file.section[file.format_key] = former.section.get(file.format_key)
     return settings
+
+
+def stated(form: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in form.items() if value}
 
 
 def _demands(settings: Any) -> list[Any]:
     groups = _entry(settings, "env", "providers")
-    return [_entry(group, "demand") for group in groups] if isinstance(groups, list) else []
+    return [_entry(group, "demand") for group in groups] if isinstance(groups, list | tuple) else []
 
 
 def _log_of(lengths: Any) -> str:

@@ -344,8 +344,12 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
     is_linked = len(log.turns) == len(requests) > 0
     if is_linked:
         requests["session"], requests["shared_tokens"] = trace_sessions.link(path, log.turns, None, form.block_tokens)[0].T
-    if request_rows.rules & (Rule.OVERLAPS | Rule.STREAMS) and sum(map(len, log.identities)) == len(requests) > 0:
-        firsts = np.unique(np.concatenate(log.identities), return_index=True)[1]
+    is_export = request_rows.rules & (Rule.OVERLAPS | Rule.STREAMS)
+    if (is_export or request_rows.has_unique_ids) and sum(map(len, log.identities)) == len(requests) > 0:
+        identities = np.concatenate(log.identities)
+        if not is_export:  # the tokens must agree, too
+            identities ^= (requests["prompt_tokens"].astype(np.int64) << 32) + requests["output_tokens"].astype(np.int64)
+        firsts = np.unique(identities, return_index=True)[1]
         log.left_out["that repeat the id and time of another"] = len(requests) - len(firsts)
         requests = requests[np.sort(firsts)]
     requests = in_order(requests)

@@ -142,3 +142,26 @@ def _keeps_outliers(values: np.ndarray) -> bool:
     scatter = np.sqrt((bends**2).mean() / (6.0 * values.mean()))  # 1 for Poisson counts
     may_be_jitter = ratio > 2.5 and np.median(np.abs(bends)) <= 4.0 and values[0] < 100.0 * changes.mean()
     return not (may_be_jitter or (scatter > 0.5 and ratio > 2.2))
+
+
+def kind_in_0_11(sheet: Sheet, metric: str, column: np.ndarray, step_s: float) -> Kind:
+    """As `kind_of`, for the stored runs of 0.11.0. It took more of the long rises for counters."""
+    values = column[~np.isnan(column)]
+    changes = np.diff(values)
+    rises = changes[changes > 0.0]
+    if len(rises) < 24 + 30 * (changes < 0.0).sum() or "count(*)" in metric.lower() or _COUNTER.search(words(metric)):
+        return kind_of(sheet, metric, column, step_s)
+    span_s = len(column) * step_s
+    has_hint = names_counter(sheet, metric) or "total" in words(metric).split()
+    has_many_rises = len(rises) > _MANY_RISES and span_s > _MAX_RAMP_S
+    is_long = span_s > (DAY_S if mentions_requests(metric) else _MAX_RAMP_S) and not sheet.omits_zeros
+    if (sheet.is_json and not sheet.omits_zeros) or values[0] > 1000.0 * rises.mean():
+        return "counters"
+    if (is_long or has_many_rises) and (has_hint or (np.diff(rises) < -1.0).any()):
+        return "counters"
+    if not _is_uneven(rises):
+        return "counts"
+    changes = changes[changes > -np.median(changes)]
+    bends = np.diff(changes)
+    scatter = np.sqrt((bends**2).mean() / (6.0 * values.mean()))
+    return "counts" if bends.var() > 2.5 * changes.var() and 0.6 < scatter < 1.4 else "counters"

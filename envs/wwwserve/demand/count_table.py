@@ -2,6 +2,8 @@
 
 import re
 from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -40,10 +42,12 @@ def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY) -
     errors   ValueError naming file, line, column, rule and value
     """
     with traces.naming_errors(path):
-        return _read(path, stated or CountFormat(), key)
+        if stated and stated.values == "0.11.0":
+            return _read(path, replace(stated, values=None), key, count_kinds.kind_in_0_11)
+        return _read(path, stated or CountFormat(), key, count_kinds.kind_of)
 
 
-def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
+def _read(path: Path, stated: CountFormat, key: str, kind_of: Callable[..., count_kinds.Kind]) -> CountTable:
     notes: list[str] = []
     sheet = read_sheet(path, stated, key, notes)
     series = defaultdict(list)
@@ -80,7 +84,7 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
 
     is_filled = np.isnan(counts)
     has_unit = [any("/" in row[at] and row[at][0].isdecimal() for _, row in sheet.rows) for at in range(1, len(sheet.names) + 1)]
-    kinds = {index: count_kinds.kind_of(sheet, metrics[index], counts[:, index], step_s) for index in {*requests, *chosen}}
+    kinds = {index: kind_of(sheet, metrics[index], counts[:, index], step_s) for index in {*requests, *chosen}}
     has_counters = any(kinds[index] == "counters" and not count_kinds.period_s(metrics[index], step_s) for index in requests)
     unit_error = ""
     for index in dict.fromkeys(chosen):

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 import numpy as np
 
 from wwwserve.conf import read_yaml, suggest
-from wwwserve.conf.count_format import CountFormat
+from wwwserve.conf.count_format import CountFormat, Values
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand.count_bins import DAY_S, HOUR_S
@@ -40,7 +40,7 @@ class RecordedDemand:
     normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
     any_hour: bool = False  # episodes also begin any whole number of hours after start_s; the split's days form a cycle
     zero_gaps: bool = False  # gaps of more than an hour had no requests (docs/scenarios.md); `gaps` overrides it
-    values: Literal["counts", "counters", "rates", "rates_per_minute"] | None = None  # per bin, cumulative, per s or per minute
+    values: Values | None = None  # per bin, cumulative, per s or per minute, or as that release inferred it
     gaps: Literal["zero", "previous"] | None = None  # a missing value means no requests, or repeats the one before it
     time_column: str | None = None  # null = found by its name or its dates
     label_columns: tuple[str, ...] | None = None  # those that name the series of a row; null = found by their names or text

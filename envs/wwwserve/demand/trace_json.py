@@ -75,12 +75,25 @@ def _requests_in(document: Any, has_columns: Callable[[list[str]], bool]) -> lis
     """Return an array, the array of requests under a key of an object, or else the document alone."""
     if isinstance(document, list):
         return document
+    if isinstance(document, dict) and "MetricDataResults" in document:
+        with suppress(KeyError, TypeError):
+            return _periods_of(document["MetricDataResults"])
     for part in document.values() if isinstance(document, dict) else ():
         if isinstance(part, list) and part and isinstance(part[0], dict):
             requests = [request for entry in part for request in _results_of(entry)]
             if any(isinstance(request, dict) and has_columns(list(_cells(request))) for request in requests[:_HEAD]):
                 return requests
     return [document]
+
+
+def _periods_of(metrics: Any) -> list[Any]:
+    """Join the series of CloudWatch's get-metric-data by their times. A label ends with its metric, after the model's name."""
+    periods: dict[tuple[str, str], dict[str, Any]] = {}
+    for metric in metrics:
+        model, _, name = str(metric["Label"]).rpartition(" ")
+        for time, value in zip(metric["Timestamps"], metric["Values"], strict=False):
+            periods.setdefault((model, time), {"timestamp": time})[name] = value
+    return list(periods.values()) if any("Invocations" in period for period in periods.values()) else []
 
 
 def _results_of(entry: Any) -> list[Any]:

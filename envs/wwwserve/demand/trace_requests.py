@@ -4,8 +4,11 @@ import itertools
 import re
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
+from typing import NamedTuple
 
-from wwwserve.envs.demand.trace_formats import FORMATS, RESPONSE_ID, FormatName, Rule, recognise
+import numpy as np
+
+from wwwserve.envs.demand.trace_formats import FORMATS, RESPONSE_ID, FormatName, Rule, TraceFormatName, recognise
 from wwwserve.envs.demand.trace_sessions import identifier
 from wwwserve.envs.demand.trace_usage import TokenCount, columns_like, letters, whole_number
 
@@ -19,18 +22,26 @@ RELEVANT = (
 _WINDOW = 2048
 """Rows that show a log's conventions, and that are held back in case a later row replaces one."""
 _MAX_REMEMBERED = 200_000
+_MIN_STREAM_RISES = 10
+_MIN_SUMS = 7
+"""In fewer rows, tokens may grow with another column by chance."""
 _REQUEST_COUNTS = (
     r"(metrics|total)?successful(api)?requests",  # failed ones add no tokens
     (
         r"(usage|metrics|results?)?(n|num|numberof|noof|total|sum|sumof|count|countof)?(model|api|llm)?"
         r"((requests|reqs|calls|invocations)(total|sum)?|(request|req|call|invocation|generation|observation)s?count)"
     ),
-    r"n|cnt|count(count|star|observations)?|numturns",
 )
+_POSSIBLE_COUNTS = r"n|cnt|count(count|star|observations)?|numturns"
 _LIKELY_SUMS = r"inputwo?cachewrite|(total|sum)(input|prompt)tokens|usagedateutc|endingat|bucket(start|end|width)\w*"
 _RUNNING_TOTAL = r".*totaltokenusagetotaltokens"
 """Codex repeats its last usage without an id; only a new request changes this column."""
 _RESPONSE_IDS = r"(message|.*response|completion)id"
+_UNIQUE_ID = re.compile(r"[\da-f]{8}(-[\da-f]{4}){3}|(?=[a-z]*\d)(?=\d*[a-z])[\da-z]{16}", re.IGNORECASE)
+"""A UUID, or a similar random text."""
+_SESSION_PROMPTS = r"messageusageinputtokens|tokensinput|.*lasttokenusageinputtokens"
+"""Of Claude Code, Gemini's CLI and Codex."""
+_UNREAD_UP_TO_0_12 = {"tokenscached", "tokensreasoning", "tokenstool"}
 _TOTALS = {"total", "totals", "total:", "subtotal", "grand total"}
 _CALLS = {"generation", "llm", "chat", "text_completion", "generate_content"}
 _OTHER_SPANS = {
@@ -39,28 +50,44 @@ _OTHER_SPANS = {
 }
 
 
+class _Seen(NamedTuple):
+    number: int
+    time: str
+    output: str
+    cells: int  # their hash
+
+
 class RequestRows:
     """The rows of a table that are requests, each once, with all its tokens in the two token columns.
 
     header       may grow while the rows are read
     found        the columns, from `traces.find_columns`
-    stated       the user's format. Without one, the signatures decide, and any other rule only notes what it would change
+    stated       the user's format. Without one, a rule needs a signature or rows that allow no other reading, or it only warns
     is_lengths   a row that sums several requests gets their mean tokens and an entry in `sizes`; otherwise it is a ValueError
     """
 
     def __init__(
-        self, header: list[str], rows: Iterator[Row], found: dict[str, int], stated: FormatName | None, *, is_lengths: bool = False
+        self,
+        header: list[str],
+        rows: Iterator[Row],
+        found: dict[str, int],
+        stated: TraceFormatName | None,
+        *,
+        is_lengths: bool = False,
     ) -> None:
         self._header = header
         self._rows = rows
         self._time = found.get("arrival_s")
         self._prompt = found["prompt_tokens"]
         self._output = found["output_tokens"]
-        self._stated = stated
+        self._stated = next((name for name in FORMATS if name == stated), None)
+        self._release = None if self._stated else stated
+        self._infers = stated is None  # whether the rows alone can make a rule apply
         self._is_lengths = is_lengths
         self._sample: list[list[str]] = []
         self._notes = Counter[str]()
         self.rules = Rule(0)
+        self.has_unique_ids = False
         self.sizes: dict[int, int] = {}  # requests, by the number of their row
 
     def notes(self) -> list[str]:
@@ -68,17 +95,25 @@ class RequestRows:
         return [f"{count:,} of the rows {text}" for text, count in self._notes.items()]
 
     def __iter__(self) -> Iterator[Row]:
-        if self._stated == "plain":
+        if self._stated == "plain" or self._release == "0.10.0":
             yield from ((number, self._padded(row)) for number, row in self._rows)
             return
         rows = self._without_totals(self._rows)
         head = list(itertools.islice(rows, _WINDOW))
+        if self._infers and self._begins_with_total(head):
+            self._notes["are totals, and are left out"] += 1
+            self._notes -= Counter([self._doubtful_total(head.pop(0)[1])])
         self._sample = [self._padded(row).copy() for _, row in head]
         self._choose_rules()
         rows = self._with_all_tokens(itertools.chain(head, rows))
+        if self.rules and not self._is_lengths and re.fullmatch(_SESSION_PROMPTS, letters(self._header[self._prompt])):
+            rows = (row for row in rows if whole_number(row[1][self._prompt]) != 0)  # the others are messages and events
         yield from self._divided(self._without_repeats(self._model_calls(self._without_parents(rows))))
 
     def _choose_rules(self) -> None:
+        if self._release == "0.11.0":
+            self.rules = Rule.TOKENS | Rule.SPANS
+            return
         for name in [self._stated] if self._stated else recognise(self._header, [*map(self._padded, self._sample)]):
             self.rules |= FORMATS[name].rules
 
@@ -89,7 +124,7 @@ class RequestRows:
         """Note a row that a rule of the format `name` would change, and return whether it does."""
         if applies:
             self._notes[f"{finding}, and {change}"] += 1
-        elif not self._stated:
+        elif self._infers:
             advice = f"with {self._setting(name)} they {change}, and the format plain ends this warning"
             self._notes[f"{finding}, but count as one request each, as stated; {advice}"] += 1
         return applies
@@ -104,18 +139,29 @@ class RequestRows:
         return next((index for index in columns if any(identifier(self._padded(row)[index]) for row in self._sample)), None)
 
     def _without_totals(self, rows: Iterator[Row]) -> Iterator[Row]:
-        """Leave out a spreadsheet's totals: they have no time, or else the sum of all prompts above them."""
-        prompts = 0
+        """Leave out a spreadsheet's totals: they have no time, or else the sum of the prompts above them."""
+        prompts = before_section = 0
         for index, (number, row) in enumerate(rows):
             prompt = whole_number(self._padded(row)[self._prompt])
             if row[0].lower() in _TOTALS:
                 has_no_time = self._time is not None and (self._time == 0 or not row[self._time])
-                if has_no_time or prompt is None or (index > 1 and prompt == prompts):
+                is_sum = index > 1 and (prompt == prompts or (self._infers and prompt == prompts - before_section))
+                if has_no_time or prompt is None or is_sum or self._release == "0.11.0":
+                    before_section = prompts
                     self._notes["are totals, and are left out"] += 1
                     continue
-                self._notes[f"begin with {row[0]}, but count as requests; remove them, or set {self._setting('plain')}"] += 1
+                self._notes[self._doubtful_total(row)] += 1
             prompts += prompt or 0
             yield number, row
+
+    def _doubtful_total(self, row: list[str]) -> str:
+        return f"begin with {row[0]}, but count as requests; remove them, or set {self._setting('plain')}"
+
+    def _begins_with_total(self, head: list[Row]) -> bool:
+        if len(head) < 4 or head[0][1][0].lower() not in _TOTALS:
+            return False
+        first, *others = (whole_number(row[self._prompt]) or 0 for _, row in head)
+        return first >= sum(others)
 
     def _with_all_tokens(self, rows: Iterator[Row]) -> Iterator[Row]:
         width = 0
@@ -124,8 +170,9 @@ class RequestRows:
                 if not width or columns_like(self._header[width:], r".*(token|usage|cache).*"):
                     self._choose_rules()
                     sample = [*map(self._padded, self._sample)]
-                    prompt = TokenCount(self._header, self._prompt, sample, is_prompt=True)
-                    output = TokenCount(self._header, self._output, sample, is_prompt=False)
+                    names = ["" if self._release and letters(name) in _UNREAD_UP_TO_0_12 else name for name in self._header]
+                    prompt = TokenCount(names, self._prompt, sample, is_prompt=True)
+                    output = TokenCount(names, self._output, sample, is_prompt=False)
                     pairs = [pair for pair in ((prompt, output), (output, prompt)) if pair[0].parts]
                 width = len(self._header)
             self._padded(row)
@@ -141,7 +188,8 @@ class RequestRows:
                 count.check(number, stated)
             if missing := count.missing(stated, other):
                 finding = f"list tokens in {', '.join(self._header[index] for index in count.parts)}"
-                applies = is_export or count.is_completed_by_total(stated, other)
+                is_sure = self._infers and count.is_surely_incomplete(stated)
+                applies = is_export or is_sure or count.is_completed_by_total(stated, other)
                 if self._note(finding, f"get them added to {self._header[count.column]}", "anthropic", applies=applies):
                     row[count.column] = str(count.stated(stated) + missing)
 
@@ -154,17 +202,20 @@ class RequestRows:
             yield from rows
             return
         finding = f"are parent spans according to {self._header[parent]}"
-        children = Counter[str]()
+        children: dict[str, tuple[int, int]] = {}  # their prompt tokens and their number, by parent
         held: list[Row] = []
         while (block := list(itertools.islice(rows, _WINDOW))) or held:
             if len(children) > _MAX_REMEMBERED:
-                children = Counter(dict(list(children.items())[-2 * _WINDOW :]))
+                children = dict(list(children.items())[-2 * _WINDOW :])
             for _, row in block:
                 if identifier(row[parent]) and row[parent] != row[span]:
-                    children[row[parent]] += whole_number(row[self._prompt]) or 0
+                    tokens, calls = children.get(row[parent], (0, 0))
+                    children[row[parent]] = tokens + (whole_number(row[self._prompt]) or 0), calls + 1
             for number, row in held:
-                is_parent = row[span] in children and whole_number(row[self._prompt]) in {0, children[row[span]]}
-                if not (is_parent and self._note(finding, "are left out", "spans", applies=Rule.SPANS in self.rules)):
+                tokens, calls = children.get(row[span], (0, 0))
+                is_parent = row[span] in children and whole_number(row[self._prompt]) in {0, tokens}
+                applies = Rule.SPANS in self.rules or (self._infers and calls > 1)  # a single child may be a retry
+                if not (is_parent and self._note(finding, "are left out", "spans", applies=applies)):
                     yield number, row
             held = block
 
@@ -189,12 +240,46 @@ class RequestRows:
         """Find the id of a request. One that many different prompts share names something else, such as a client."""
         columns = columns_like(self._header, _RESPONSE_IDS, r"requestid", r"(context)?spanid", r"id", r"generationid")
         responses = [column for column in columns if any(RESPONSE_ID.match(row[column]) for row in self._sample)]
-        column = next((column for column in responses or columns if any(identifier(row[column]) for row in self._sample)), None)
+        if responses and self._release != "0.11.0":
+            columns = responses
+        column = next((column for column in columns if any(identifier(row[column]) for row in self._sample)), None)
         if column is None:
             return None
         prompts = {(row[column], row[self._prompt]) for row in self._sample if row[column] and whole_number(row[self._prompt])}
         ids = {name for name, _ in prompts}
         return column if len(ids) > max(1.0, 0.9 * len(prompts)) else None
+
+    def _has_streams(self, id_column: int) -> bool:
+        """Whether the output tokens of a repeated id only ever rise, which those of retries do not."""
+        latest: dict[str, int] = {}
+        changes = []
+        for row in self._sample:
+            if identifier(row[id_column]):
+                tokens = whole_number(row[self._output]) or 0
+                changes.append(tokens - (latest.get(row[id_column]) or tokens))
+                latest[row[id_column]] = tokens
+        return sum(change > 0 for change in changes) >= _MIN_STREAM_RISES and min(changes) >= 0
+
+    def _names_responses(self, column: int) -> bool:
+        """Whether all rows with one id and prompt are one response, whatever their times."""
+        name = letters(self._header[column])
+        is_named = bool(re.fullmatch(f"{_RESPONSE_IDS}|{_RUNNING_TOTAL}", name))
+        if self._release == "0.11.0":
+            return is_named or self._has_streams(column)
+        if Rule.STREAMS in self.rules and (self._stated or is_named):
+            return True
+        return self.has_unique_ids and ((is_named and name != "messageid") or self._has_streams(column))
+
+    def _is_same_request(self, request: str, first: _Seen, previous: _Seen, row: _Seen) -> bool:
+        """Judge a row that has the id `request` and the prompt of the row `first`."""
+        is_same_moment = row.time == first.time if row.time else not request.isdecimal()  # a number may be a data set's
+        if self._release == "0.11.0":
+            return is_same_moment or request.startswith(("chatcmpl-", "cmpl-", "msg_", "resp_"))
+        is_next_block = first is previous and request.startswith(("msg_", "resp_"))
+        if Rule.STREAMS in self.rules and (RESPONSE_ID.match(request) or is_next_block):
+            return True
+        is_copy = is_same_moment and (row.time, row.output) == (first.time, first.output)
+        return is_copy and (self.has_unique_ids or bool(self.rules & (Rule.OVERLAPS | Rule.STREAMS)))
 
     def _without_repeats(self, rows: Iterator[Row]) -> Iterator[Row]:
         """Merge the chunks of a stream and the rows of overlapping exports. A retry has a new time and a new response id."""
@@ -204,33 +289,39 @@ class RequestRows:
             yield from rows
             return
         finding = f"repeat the {self._header[column]} of another row"
-        names_responses = bool(self._stated or column == total or re.fullmatch(_RESPONSE_IDS, letters(self._header[column])))
+        ids = [row[column] for row in self._sample if identifier(row[column])]
+        self.has_unique_ids = self._infers and sum(bool(_UNIQUE_ID.search(name[:200])) for name in ids) > 0.9 * len(ids)
+        names_responses = self._names_responses(column)
         held = OrderedDict[int, list[str]]()
-        seen: dict[tuple[str, str], tuple[int, str, str]] = {}  # row, time and output of recent requests, by id and prompt tokens
+        seen: dict[tuple[str, str], _Seen] = {}  # recent requests, by id and prompt tokens
+        previous = _Seen(0, "", "", 0)
+        is_after_repeat = False
         for number, row in rows:
             request, output = row[column], row[self._output]
             key = request, row[self._prompt]
-            time = "" if self._time is None else row[self._time]
+            current = _Seen(number, "" if self._time is None else row[self._time], output, hash(tuple(row)))
             if key in seen and identifier(request):
-                first = seen[key][0]
-                is_next_block = first == next(reversed(held)) and request.startswith(("msg_", "resp_"))
-                is_stream = Rule.STREAMS in self.rules and bool(names_responses or RESPONSE_ID.match(request) or is_next_block)
-                is_copy = seen[key][1:] == (time, output) and bool(time or not request.isdecimal())  # a number may be a data set's
-                applies = is_stream or (is_copy and bool(self.rules & (Rule.OVERLAPS | Rule.STREAMS)))
+                first = seen[key]
+                starts_over = is_after_repeat or current.time != previous.time  # equal neighbours may be a batch
+                is_overlap = self._infers and starts_over and bool(current.time) and current.cells == first.cells
+                applies = names_responses or is_overlap or self._is_same_request(request, first, previous, current)
                 if self._note(finding, "are merged with it", "openai", applies=applies):
-                    if first in held and (whole_number(output) or 0) > (whole_number(held[first][self._output]) or 0):
-                        held[first][self._output] = output
+                    kept = held.get(first.number)
+                    if kept and (whole_number(output) or 0) > (whole_number(kept[self._output]) or 0):
+                        kept[self._output] = output
+                    is_after_repeat = True
                     continue
             if len(seen) > _MAX_REMEMBERED:
                 seen = dict(list(seen.items())[-_WINDOW:])
-            seen[key] = number, time, output
+            seen[key] = previous = current
+            is_after_repeat = False
             held[number] = row
             if len(held) > _WINDOW:
                 yield held.popitem(last=False)
         yield from held.items()
 
     def _divided(self, rows: Iterator[Row]) -> Iterator[Row]:
-        column, hint = self._column(*_REQUEST_COUNTS), self._column(_LIKELY_SUMS)
+        column, hint = self._column(*_REQUEST_COUNTS, _POSSIBLE_COUNTS), self._column(_LIKELY_SUMS)
         if column is None and Rule.SUMS in self.rules:
             got = "sums" if hint is None else f"sums by {self._header[hint]}"
             rule = f"must have one row per request, got {got} without a number of requests"
@@ -240,9 +331,11 @@ class RequestRows:
             for index in (self._prompt, self._output)
             if not re.search("avg|average|mean|median|perreq", letters(self._header[index]))
         ]
+        if self._infers and column is not None and self._counts_requests(column, has_means=not sums):
+            self.rules |= Rule.SUMS
         for number, row in rows:
             size = 1 if column is None else whole_number(row[column]) or 1
-            if column is None and hint is not None and not self._stated:
+            if column is None and hint is not None and self._infers:
                 advice = f"if so, export single requests, and otherwise set {self._setting('plain')}"
                 self._notes[f"count as one request each, but {self._header[hint]} suggests sums; {advice}"] += 1
             elif column is not None and size > 1 and self._is_sum(number, self._header[column], size):
@@ -250,6 +343,21 @@ class RequestRows:
                 for index in sums:
                     row[index] = self._mean(number, row, index, size)
             yield number, row
+
+    def _counts_requests(self, column: int, *, has_means: bool) -> bool:
+        """Whether a row must stand for this column's requests. Tokens do not grow with a gauge or a serial number."""
+        name = letters(self._header[column])
+        if re.fullmatch(_POSSIBLE_COUNTS, name):
+            return False
+        has_arrivals = self._time is not None and letters(self._header[self._time]).startswith("arriv")
+        if (has_means and self._is_lengths) or (name == "nummodelrequests" and not has_arrivals):
+            return True
+        rows = [[whole_number(row[index]) or 0 for index in (column, self._prompt, self._output)] for row in self._sample]
+        rows = list(filter(all, rows))
+        if len(rows) < _MIN_SUMS:
+            return False
+        requests, *counts = np.log(np.array(rows, float)).T
+        return all(np.var(tokens - requests) < 0.5 * np.var(tokens) - 1e-9 for tokens in counts)
 
     def _is_sum(self, number: int, name: str, size: int) -> bool:
         if Rule.SUMS in self.rules and not self._is_lengths:

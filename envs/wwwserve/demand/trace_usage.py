@@ -8,11 +8,11 @@ from wwwserve.envs.demand.trace_sessions import identifier
 
 CACHE_READ = (
     r"(?!.*(cost|price|(un|non)cached))"
-    r".*(cached(input|prompt|content)?token(s|count)|cacheread((input)?token(s|count))?|detailsinputcached)"
+    r".*(cached(input|prompt|content)?token(s|count)|cacheread((input)?token(s|count))?|detailsinputcached)|tokenscached"
 )
-_CACHE_WRITE = r".*(cache(creation|write)((input)?token(s|count))?|tooluseprompttokencount)"
+_CACHE_WRITE = r".*(cache(creation|write)((input)?token(s|count))?|tooluseprompttokencount)|tokenstool"
 _CACHE_WRITE_BY_TTL = r".*cache(creation|write).*(5m|1h)(input)?(tokens)?"
-_REASONING = r".*((reasoning|thinking|thoughts?)(output)?token(s|count)|outputreasoning|tokensthoughts)"
+_REASONING = r".*((reasoning|thinking|thoughts?)(output)?token(s|count)|outputreasoning|tokensthoughts)|tokensreasoning"
 _OTHER_KINDS = r"(audio|image|video|(accepted|rejected)prediction)(tokens)?"
 """Langfuse subtracts these from its input and output, too."""
 _NO_USAGE = re.compile(r"cost|price|max|budget")
@@ -20,9 +20,11 @@ _SEPARATE = re.compile(
     r"(?!.*(genai|total))\w*inputtoken(s|count) \w*cache(read|creation|write)\w*inputtoken\w+"  # Anthropic, Bedrock
     r"|\w*(uncached|nocache)\w* \w+"
     r"|\w*usagedetails(input|output) \w+"  # Langfuse
-    r"|\w*(tokencount|tokensoutput) \w*(thoughts|tooluse)\w*"  # Gemini
+    r"|\w*(tokencount|tokensoutput) \w*(thoughts|tooluse)\w*|tokensinput tokenstool"  # Gemini
 )
 """Matches the name of a count, a space, and the name of a count that it does not include."""
+_TOKENS_OF_REQUEST = re.compile(r"(?!.*(total|cumul|kv|gpu)).*token")
+"""Unlike `cache_read` or `kv_cached_tokens`, which may be a time or a gauge."""
 _MAX_GLITCH_SHARE = 0.1
 """If a part exceeds its count in more of a model's rows, the count does not include it."""
 
@@ -74,6 +76,9 @@ class TokenCount:
         rows = Counter(map(self._model, with_parts))
         exceeding = Counter(self._model(row) for row in with_parts if self._largest(row, self._main_parts) > self.stated(row))
         self._separate_models = {model for model, count in exceeding.items() if count > _MAX_GLITCH_SHARE * rows[model]}
+        self._mostly_exceeded = {model for model, count in exceeding.items() if 2 * count > rows[model]}
+        self._has_clear_parts = any(_TOKENS_OF_REQUEST.match(letters(header[part])) for part in self.parts)
+        self._is_prompt = is_prompt
 
     def _model(self, row: list[str]) -> tuple[str, ...]:
         return tuple(row[index] for index in self._models)
@@ -101,6 +106,10 @@ class TokenCount:
         """Whether the row's total is both counts and their parts."""
         surplus = self._largest(row, self.totals) - self.stated(row) - other.stated(row)
         return surplus > 0 and surplus - sum(self.split(row)) in {0, sum(other.split(row))}
+
+    def is_surely_incomplete(self, row: list[str]) -> bool:
+        """Whether what `missing` finds holds in any log. Answers are often so short that any other number exceeds some."""
+        return self._has_clear_parts and (self._is_prompt or self._model(row) in self._mostly_exceeded)
 
     def missing(self, row: list[str], other: "TokenCount") -> int:
         """Return the tokens that the count lacks. A row's numbers decide if they can, and otherwise the names of its columns."""

@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from importlib import import_module, resources
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, TextIO
@@ -23,7 +23,7 @@ import numpy as np
 
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions
-from wwwserve.envs.demand.trace_formats import FormatName
+from wwwserve.envs.demand.trace_formats import TraceFormatName
 from wwwserve.envs.demand.trace_requests import RequestRows
 from wwwserve.envs.demand.trace_requests import Row as Row  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.demand.trace_usage import columns_like
@@ -72,15 +72,19 @@ NAMES = {
 }
 """What public traces and the APIs of engines call the columns, in small letters with _ for spaces; the first one found counts."""
 _EXPORT_NAMES = {
-    "arrival_s": ("createtime|(request)?createdat|starttimeunixnano",),
+    "arrival_s": ("createtime|(request)?createdat|starttimeunixnano", "datacreatedat|responsebodycreated(at)?"),
     "prompt_tokens": (
         "usagedetails(input|prompttokens|inputtokens)",
         "(.*usage(metadata)?|input)?(prompt|input)token(s|count)|.*llmtokencountprompt|usageinput|inputusage",
         "uncachedinputtokens|usageinputtokensnocache",
+        "(data)?nativetokensprompt",
+        "(data)?tokensprompt|tokensinput|ncontexttokenstotal|metricsprompttokens",
     ),
     "output_tokens": (
         "usagedetails(output|completiontokens|outputtokens)",
         "(.*usage(metadata)?|output)?(completion|output|candidates)token(s|count)|.*llmtokencountcompletion|usageoutput|outputusage",
+        "(data)?nativetokenscompletion",
+        "(data)?tokenscompletion|tokensoutput|ngeneratedtokenstotal|metricscompletiontokens",
     ),
 }
 """Patterns for the letters of the columns of cloud APIs and tracing tools, where a file has none of NAMES."""
@@ -133,7 +137,7 @@ class TraceFormat:
     block_tokens: Annotated[int, Range(1, 1_000_000, "tokens")] | None = None  # that one of hash_ids stands for
     date_order: trace_dates.DateOrder | None = None  # of dates such as 05/10/2024
     round_robin: bool = False  # deal the requests in turn, even if the file has a provider column
-    format: FormatName | None = None  # whose rules apply to the rows; plain changes none
+    format: TraceFormatName | None = None  # whose rules apply to the rows; plain changes none
 
     def __post_init__(self) -> None:
         if self.round_robin and self.provider_column:
@@ -357,7 +361,7 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
                 raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
         else:
             requests = RequestRows(header, rows, find_columns(header, form), form.format)
-            trace = _parse(header, iter(requests), separator, form, enough, skips_failed=True)
+            trace = _parse(header, iter(requests), separator, form, enough, is_failed=partial(_has_failed, requests))
             for note in requests.notes():
                 _LOG.warning("%s: %s", source, note)
             _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
@@ -381,6 +385,11 @@ def naming_errors(source: str | Path) -> Iterator[None]:
         raise ValueError(f"{source}: {error}") from None
 
 
+def _has_failed(requests: RequestRows, tokens: str) -> bool:
+    """A vendor's export may omit the counts of a failed request. In any other trace, that is an error."""
+    return bool(ZERO.fullmatch(tokens) if tokens else requests.rules)
+
+
 def _warn_of_failed(source: str, failed: int, answered: int) -> None:
     if failed:
         _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + answered)
@@ -393,7 +402,7 @@ def _parse(
     form: TraceFormat,
     enough: Callable[[_Trace], bool] | None,
     *,
-    skips_failed: bool = False,
+    is_failed: Callable[[str], bool] | None = None,
 ) -> _Trace:
     found = find_columns(header, form)
     labels = [header[i].strip() for i in found.values()]
@@ -403,7 +412,7 @@ def _parse(
     def answered() -> Iterator[Row]:
         for number, row in rows:
             cells = pick_cells(number, row, len(header), found)
-            if skips_failed and (ZERO.fullmatch(cells[1]) or ZERO.fullmatch(cells[2])):
+            if is_failed and (is_failed(cells[1]) or is_failed(cells[2])):
                 failed.add(number)
             else:
                 yield number, cells

@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.upgrade import inputs, logs, probe
 from wwwserve.envs.demand import lengths, trace_formats, trace_lengths, traces
 from wwwserve.envs.demand.count_table import read_counts
 from wwwserve.plan import request_log
@@ -83,6 +84,19 @@ def assert_requests(file, count, stated=None):
 @pytest.mark.long
 def test_cached_and_reasoning_tokens_count_once(tmp_path, name, source):
     assert_requests(write(tmp_path / name, [{"arrival_s": second} | USAGES[source] for second in range(3)]), 3)
+
+
+CLEAR_LOGS = {name: (content, *truths.items()) for name, content, _, truths in logs.clear_logs(logs.true_rows())}
+
+
+@pytest.mark.parametrize("name", CLEAR_LOGS)
+def test_a_listed_export_or_a_log_with_one_meaning_needs_no_settings(tmp_path, monkeypatch, name):
+    monkeypatch.setattr(trace_lengths, "MAX_TOKENS", trace_lengths.MAX_TOKENS)  # the probe lowers it
+    content, truth = CLEAR_LOGS[name]
+    file = tmp_path / "log.txt"
+    file.write_text(content)
+    for reader in "requests", "lengths", "plan":
+        assert probe.run(f"read_{reader}", [str(file), {}]).items() >= inputs.true_result(reader, *truth).items(), reader
 
 
 def test_cache_fields_may_first_appear_late(tmp_path):

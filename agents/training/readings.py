@@ -1,0 +1,134 @@
+"""Keeps the demand of a stored run. A run records what it has read; one without that record gets the reader of its release."""
+
+import hashlib
+import math
+from contextlib import suppress
+from dataclasses import asdict, fields, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from wwwserve.agents.fingerprint import content_digests
+from wwwserve.agents.jobs import digest
+from wwwserve.conf import ConfigError, read_yaml, validate
+from wwwserve.conf.count_format import CountFormat
+from wwwserve.conf.stored_lengths import FORMER_READERS, INPUTS_FILE, DemandFile, demand_files, read_digests, stated
+from wwwserve.conf.validation import warn_once
+from wwwserve.envs.config_files import scenario
+from wwwserve.envs.demand import recorded, traces
+
+READ = ".read_with."
+"""In a run's record, it joins the key of a file and a digest of its bytes and settings."""
+
+
+def reading_digests(settings: dict[str, Any]) -> dict[str, str]:
+    """Identify the demand in the user's files. Under equal keys, only another reader gives other values."""
+    digests = {}
+    for key, file in _own_files(settings).items():
+        form, episode = _format(file), _episode(settings, key)
+        with suppress(ValueError):  # whatever plays the file reports this
+            digests[f"{key}{READ}{digest([_content(file), stated(asdict(form)), episode], ())}"] = _read(key, file, episode)
+    return digests
+
+
+def scenario_digests(key: str, name: str) -> dict[str, str]:
+    """As `reading_digests`, for a further scenario that the setting `key` names."""
+    return {f"{key}{READ}{inner}": reading for inner, reading in reading_digests({"env": asdict(scenario(name))}).items()}
+
+
+def restore_readers(settings: Any, folder: Path) -> None:
+    """Change plain settings in place, so that they read files as the run in `folder` has, or else the sweep that it joins."""
+    configs = [*folder.glob("config.yaml")]
+    if (folder.parent / "multirun.yaml").exists() and not configs:
+        configs = sorted(folder.parent.glob("*/config.yaml"))
+    for key, file in _own_files(settings).items():
+        for config in () if file.reader else configs:
+            reader = _former_reader(key, file, config.parent)
+            if reader == "0.10.0" and file.reader_key == "values":
+                warn_once(
+                    f"{file.path}: {config.parent} is older than 0.11.0, and may have read counters, gauges and gaps otherwise"
+                )
+                break
+            if reader and (reader == "0.11.0" or file.reader_key == "format"):
+                if _reads_otherwise(settings, key, file, reader):
+                    file.set_reader(reader)
+                    warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {config.parent} has read it")
+                break
+
+
+def with_former_readers(run: Any, folder: Path) -> Any:
+    """As `restore_readers`, for a RunConfig."""
+    settings = asdict(run)
+    before = {key: file.reader for key, file in demand_files(settings).items()}
+    restore_readers(settings, folder)
+    for key, file in demand_files(settings).items():
+        if file.reader != before[key]:
+            path = [*key.split(".")[:-1], file.format_key or file.reader_key]
+            run = _replaced(run, path, _format(file) if file.format_key else file.reader)
+    return run
+
+
+def _replaced(settings: Any, path: list[str], value: object) -> Any:
+    if not path:
+        return value
+    name, *rest = path
+    if name.isdecimal():
+        return tuple(_replaced(item, rest, value) if index == int(name) else item for index, item in enumerate(settings))
+    return replace(settings, **{name: _replaced(getattr(settings, name), rest, value)})
+
+
+def _former_reader(key: str, file: DemandFile, run: Path) -> str | None:
+    """Name the earlier release by whose rules a run has read this file."""
+    stored, digests = read_yaml(run / "config.yaml"), read_digests(run)
+    former = demand_files(stored).get(key)
+    if not former or (Path(former.path).name != Path(file.path).name and digests.get(key) != _content(file)):
+        return None
+    if former.reader or any(name.startswith(key + READ) for name in digests):
+        return former.reader if former.reader in FORMER_READERS else None
+    if not (run / INPUTS_FILE).exists():
+        return "0.10.0"
+    # runs do not state their release, so look for the settings that 0.12.0 has added
+    texts = [config.read_text("utf-8") for config in (run / "config.yaml", *run.glob(".hydra/config.yaml"))]
+    return "0.12.0" if any(mark in text for mark in (" activation:", " format:", "learns_quote") for text in texts) else "0.11.0"
+
+
+def _reads_otherwise(settings: Any, key: str, file: DemandFile, reader: str) -> bool:
+    former = file._replace(section=dict(file.section))
+    former.set_reader(reader)
+    readings = []
+    with suppress(ValueError, TypeError, KeyError, ConfigError):  # the settings are not checked yet
+        episode = _episode(settings, key)
+        readings.append(_read(key, former, episode))
+        return _read(key, file, episode) not in readings
+    return bool(readings)
+
+
+def _own_files(settings: Any) -> dict[str, DemandFile]:
+    return {key: file for key, file in demand_files(settings).items() if Path(file.path).expanduser().is_file()}
+
+
+def _content(file: DemandFile) -> str:
+    return digest(list(content_digests(Path(file.path).expanduser())), ())
+
+
+def _format(file: DemandFile) -> Any:
+    kind = traces.TraceFormat if file.reader_key == "format" else CountFormat
+    return validate(kind, stated({field.name: file.format.get(field.name) for field in fields(kind)}), file.path)
+
+
+def _episode(settings: Any, key: str) -> tuple[int, float, float | None] | None:
+    """Return the arguments of `played_rows` for a trace, and None for counts."""
+    if not key.endswith(".trace"):
+        return None
+    group = settings["env"]["providers"][int(key.split(".")[2])]
+    return group["count"], float(settings["env"]["arrivals_until_s"]), math.inf if group["demand"].get("sessions") else None
+
+
+def _read(key: str, file: DemandFile, episode: tuple[int, float, float | None] | None) -> str:
+    if episode:
+        arrays = traces.played_rows(file.path, *episode, _format(file))
+    else:
+        table = recorded.own_table(file.path, _format(file), f"{key}_format" if file.format_key else "env.recorded")
+        arrays = [np.array(table.step_s), table.counts] if table else []
+    return digest([hashlib.sha256(np.asarray(array, float).round(6).tobytes()).hexdigest() for array in arrays], ())
