@@ -28,6 +28,7 @@ def latency_us(call: Callable[[], object], count: int) -> dict[str, float]:
 
 def latencies(folder: Path, count: int) -> dict[str, dict[str, float]]:
     sampling, greedy = OnnxPolicy(folder), OnnxPolicy(folder, sample_seed=None)
+    sampling.lacks_market = greedy.lacks_market = False  # only their time is measured
     observation = np.random.default_rng(0).random((1, SIZE_BY_VERSION[greedy.observation_version]), np.float32)
     mask = np.ones_like(greedy.logits(observation), np.int8)
     calls: dict[str, Callable[[], object]] = {

@@ -18,6 +18,7 @@ class Game:
     arguments: Mapping[str, Any]  # of the environment, beside `market`
     score: str  # the metric that sweeps optimise
     rules: tuple[str, ...]  # built-in policies that were written for this game
+    best_rule: str = ""  # in the default scenario; a run's verdict is against it
     other_baselines: tuple[str, ...] = ()
     curve_baselines: tuple[str, ...] = ()  # on a learning curve; that of a fleet shows its first two baselines
     policy: str  # a node's default
@@ -48,6 +49,7 @@ DISPATCH = Game(
         *("local_only", "paper", "paper_central", "central", "omniscient", "round_robin", "least_requests", "power_of_two"),
         *("tier_pools", "cache_aware", "sticky", "random", "specialist", "time_only"),
     ),
+    best_rule="specialist",
     curve_baselines=("specialist", "paper", "local_only"),
     policy="ppo_wwwserve",
     policies={"ppo_wwwserve": "the dispatch game, market=wwwserve"},
@@ -78,6 +80,7 @@ ELASTIC = Game(
     arguments={"mask": "info"},
     score="welfare",  # attainment alone would favour never releasing a GPU
     rules=("tuned_autoscaler", "merit_order", "hpa", "knative", "idle_timeout", "always_on"),
+    best_rule="tuned_autoscaler",
     other_baselines=("least_requests", "constant:4-1-4", "paper", "random", "cache_aware"),  # with the best constant
     curve_baselines=("tuned_autoscaler", "hpa", "always_on"),
     policy="ppo_selfish",
@@ -109,6 +112,7 @@ OPEN = Game(
     arguments={"mask": "info"},
     score="welfare",
     rules=("pricing_rule",),
+    best_rule=TUNED_OPEN_RULES[0],
     other_baselines=ELASTIC.baselines + TUNED_OPEN_RULES,
     curve_baselines=ELASTIC.curve_baselines,
     policy="ppo_provider_v4",

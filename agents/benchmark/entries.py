@@ -217,10 +217,15 @@ def check_folder(folder: Path, task: Task) -> None:
         warn_once(f"{folder}: {len(commits)} entries come from {origin} and may be stale; to score them again, {way_out}")
 
 
+def _scores(task: Task, policy: "LoadedPolicy") -> dict[str, Any]:
+    played = play(task.simulation, policy, task.episodes, task.others)
+    return played | ({"learned_quote": policy.has_learned_quote} if task.simulation.market.quote_peers else {})
+
+
 def enter_policy(name: str, task: Task, facts: Mapping[str, Any], path: Path) -> None:
     from wwwserve.agents.policies.policy import load
 
-    played = play(task.simulation, load(name, seed=FIRST_SEED), task.episodes, task.others)
+    played = _scores(task, load(name, seed=FIRST_SEED))
     check_entry(path, facts)  # another run may have written it meanwhile
     write_results(path, {**facts, "commit": source().commit, **played})
 
@@ -231,15 +236,16 @@ def enter_training(
     """Train once, and write an entry for each task that has this training."""
     run = configure(RunConfig, overrides)
     stages, quote = _learn(run, threads, CURVE_POINTS if curves else 1)
+    before = stages[-1].warm_start_steps + stages[-1].imitation_steps
     training = {
         "commit": source().commit,
         "command": shlex.join(["wwwserve", "train", *overrides]),
-        "agent_steps": [stage.steps for stage in stages],
+        "agent_steps": [before + stage.steps + stage.quote_steps for stage in stages],
         "minutes": [round(stage.wall_s / 60, 2) for stage in stages],
     }
     for path, (task, facts) in entries.items():
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
-        played = play(simulation, replace(policy_of(stages[-1], run), quote=quote), task.episodes, task.others)
+        played = _scores(task, replace(policy_of(stages[-1], run), quote=quote))
         curve = [play(simulation, policy_of(stage, run), few, task.others)["welfare"] for stage in stages[:-1]]
         check_entry(path, facts)  # another run may have written it meanwhile
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
@@ -269,7 +275,7 @@ def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], Q
         batch = recipe.batch(run.seed, threads)
         settings = replace(recipe.learner_settings(batch), checkpoint_every=max(1, recipe.agents.steps // points))
         trained, quote = learn(recipe, settings, batch, NoTracker(), seed=run.seed, folder=Path(folder), on_checkpoint=keep)
-    return [*stages[:-1], replace(stages[-1], wall_s=trained.wall_s)], quote
+    return [*stages[:-1], replace(trained, policy=stages[-1].policy)], quote
 
 
 def policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":

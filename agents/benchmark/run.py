@@ -5,11 +5,13 @@ and those of policy classes.
 """
 
 import re
+import shlex
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
-from functools import partial
+from functools import cache, partial
 from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -37,11 +39,11 @@ from wwwserve.agents.benchmark.entries import (
     with_stored_lengths,
 )
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
+from wwwserve.agents.evaluation.results import BEST_RULE, SCALE, quote_note
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
-from wwwserve.agents.training.former_defaults import FORMER_DEFAULTS
+from wwwserve.agents.training.former_defaults import undoing_overrides
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError, suggest
@@ -127,7 +129,7 @@ def main(arguments: Sequence[str]) -> int:
     given = line.parse_intermixed_args(arguments)
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
     tasks = {name: with_stored_lengths(task, settings.folder / name) for name, task in settings.chosen_tasks.items()}
-    settings = replace(settings, benchmark=replace(settings.benchmark, tasks=tasks))
+    settings = replace(settings, benchmark=replace(settings.benchmark, tasks=settings.benchmark.tasks | tasks))
     for name, task in tasks.items():
         check_folder(settings.folder / name, task)
     cores = available_cpus()
@@ -143,8 +145,11 @@ def main(arguments: Sequence[str]) -> int:
     from wwwserve.agents.benchmark.reports import REPORTS
     from wwwserve.agents.evaluation.plots import draw_figure
 
-    report, results = REPORTS[settings.benchmark.report], scores.read(settings.folder, settings.chosen_tasks)
+    report = REPORTS[settings.benchmark.report]
+    results = scores.read(settings.folder, settings.chosen_tasks, settings.benchmark.policies)
     table = report.table(results)
+    if note := quote_note(f"`{name}`" for result in results.values() for name in result.with_learned_quote):
+        table = f"{table}\n\n{note}"
     write_whole(settings.folder / "table.md", f"{table}\n".encode())
     print(f"{table}\n\nwrote {settings.folder / 'table.md'}")
     if settings.benchmark.report == "populations" or any(result.learners for result in results.values()):
@@ -164,6 +169,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
         simulation = task.simulation
         ends = settings.benchmark.references(task)
         population = population_facts(task)
+        stored = [read_entry(path) for path in sorted((settings.folder / task_name).glob("*.json"))]
         planned: dict[Path, str] = {}
         constants = filter(None, [task.best_constant, task.common_constant])
         listed = {name: load(name) for name in (*ends, *settings.benchmark.policies, *constants)}
@@ -173,11 +179,13 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             if task.others and (policy.dispatch != "market" or policy.is_central):
                 warn_once(f"policies: {name} controls the whole market, so it is left out of the tasks that score one provider")
                 continue
-            path = settings.folder / task_name / f"{_file_name(policy.name)}.json"
+            depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
+            made_by = settings_digest(simulation, task.episodes, depends)
+            row = policy.name if name in listed else scores.full_name(policy.name, made_by, stored)
+            path = settings.folder / task_name / f"{_file_name(row)}.json"
             if planned.setdefault(path, name) != name:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
-            depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
-            facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends), **population}
+            facts = {"name": row, "settings": made_by, **population}
             facts |= fingerprints(task, list(named_contents(name)), is_trained=False)
             if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
@@ -193,19 +201,18 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
     learners = benchmark.learners if settings.learners is None else settings.learners
     steps = [f"agents.steps={settings.steps}"] if settings.steps else []
     missing: dict[tuple[int, tuple[str, ...]], dict[Path, tuple[Task, Mapping[str, Any]]]] = defaultdict(dict)
+    began_earlier = cache(partial(_began_with_former_defaults, settings))
     for (task_name, task), learner in product(tasks.items(), learners):
         overrides = tuple(with_market([*benchmark.learners[learner], *(task.set if task.train is None else task.train), *steps]))
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
         stored = list((settings.folder / task_name).glob(f"{_file_name(learner)}.seed_*.json"))
-        is_other = run.market.payment and stored and not _was_trained_with(overrides, task, stored)
-        if is_other and _was_trained_with([*FORMER_DEFAULTS, *overrides], task, stored):
+        undoing = undoing_overrides(run)
+        if undoing and (_was_trained_with([*undoing, *overrides], task, stored) if stored else began_earlier()):
             way_out = "for today's defaults, set output=FOLDER"
-            warn_once(
-                f"{settings.folder / task_name}: {learner} continues with {' '.join(FORMER_DEFAULTS)}, as it began; {way_out}"
-            )
-            overrides = (*FORMER_DEFAULTS, *overrides)
+            warn_once(f"{settings.folder / task_name}: {learner} continues with {' '.join(undoing)}, as the table began; {way_out}")
+            overrides = (*undoing, *overrides)
             run = configure(RunConfig, overrides)
         if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
             warn_of_former_lengths(settings.folder / task_name)
@@ -227,6 +234,19 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         path = next(iter(entries))
         work = partial(enter_training, [*overrides, f"seed={seed}"], entries, threads, benchmark.report in {"learners", "speed"})
         yield Job(f"{path.parent.name}: {path.stem}", path, work)
+
+
+def _began_with_former_defaults(settings: Settings) -> bool:
+    """Whether a stored training of any task went without a default that its command gives today."""
+    for name, task in settings.benchmark.tasks.items():
+        for path in sorted((settings.folder / name).glob("*.seed_0.json")):
+            with suppress(ConfigError):  # its files may be gone
+                entry = read_entry(path)
+                overrides = shlex.split(entry.get("command", ""))[2:]
+                undoing = undoing_overrides(configure(RunConfig, overrides))
+                if undoing and _was_trained_with([*undoing, *overrides], replace(task, episodes=len(entry["welfare"])), [path]):
+                    return True
+    return False
 
 
 def _training_inputs(run: RunConfig) -> list[Any]:

@@ -1,7 +1,7 @@
 """Reads the entries of a benchmark, and estimates their scores with intervals over trainings and episodes."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -12,6 +12,7 @@ from wwwserve.agents.benchmark.entries import Task, read_entry
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.evaluation.statistics import Array, Estimate
+from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.conf import ConfigError
 
 Entry = dict[str, Any]
@@ -27,6 +28,16 @@ class TaskResult:
     @property
     def learners(self) -> list[str]:
         return [name for name, entries in self.entries.items() if "seed" in entries[0]]
+
+    @property
+    def with_learned_quote(self) -> list[str]:
+        """Entries up to 0.12.0 do not say so, but the card of a named policy does."""
+        by_card = self.entries.keys() - self.learners if self.task.simulation.market.quote_peers else ()
+        return [
+            name
+            for name, entries in self.entries.items()
+            if any(entry.get("learned_quote", name in by_card and has_quote_weights(name)) for entry in entries)
+        ]
 
     def column(self, name: str, key: str = "welfare") -> Array:
         """One value of all entries of a name: (trainings, ...)."""
@@ -47,11 +58,22 @@ class TaskResult:
         return 1.0 - self.column(name, "careless") / np.maximum(self.column(name, "hosted"), 1.0)
 
 
-def read(folder: Path, tasks: Mapping[str, Task]) -> dict[str, TaskResult]:
+def full_name(name: str, settings: str, stored: Iterable[Entry]) -> str:
+    """Return the longest name under which a policy is stored: beside a namesake, `mine` becomes `monday/mine`."""
+    same = [entry["name"] for entry in stored if entry["settings"] == settings and entry["name"].endswith(f"/{name}")]
+    return str(max(same, key=len, default=name))
+
+
+def read(folder: Path, tasks: Mapping[str, Task], listed: Collection[str] = ()) -> dict[str, TaskResult]:
+    """Read each policy under one name. Populations and the `listed` policies keep theirs."""
     results = {}
     for name, task in tasks.items():
         entries = defaultdict(list)
-        for entry in map(read_entry, sorted((folder / name).glob("*.json"))):
+        stored = [read_entry(path) for path in sorted((folder / name).glob("*.json"))]
+        for entry in stored:
+            is_renamed = full_name(entry["name"], entry["settings"], stored) != entry["name"]
+            if is_renamed and entry["name"] not in {*listed, *task.population}:
+                continue
             entries[entry["name"]].append(entry)
             if entry["settings"] != entries[entry["name"]][0]["settings"]:
                 raise ConfigError(f"{folder / name}: the entries of {entry['name']} were made with different settings; delete them")

@@ -19,9 +19,10 @@ from wwwserve.agents.evaluation.episodes import (
     play_episodes,
     seed_chunks,
 )
-from wwwserve.agents.evaluation.results import Array, rounded, show
+from wwwserve.agents.evaluation.results import Array, quote_note, rounded, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
+from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.run_folder import new_folder
@@ -100,6 +101,8 @@ def main(arguments: Sequence[str]) -> int:
             table.add_row(row, *(statistics.cell(estimate, ".1f") for estimate in cells.values()))
         print(f"{title}: mean of {settings.seeds} seeds of {settings.env.name}, and its 95 % interval")
         show(table)
+    if settings.market.quote_peers and (note := quote_note(filter(has_quote_weights, settings.policies))):
+        print(note)
     path = Path(settings.output or new_folder(f"runs/{settings.env.name}/crossplay")) / "crossplay.json"
     write_results(path, {**tables, "config": asdict(settings), "source": source()._asdict()})
     print(f"wrote {path}")

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
-from wwwserve.agents.policies.registry import sets_prices
+from wwwserve.agents.policies.registry import sets_prices, total_steps
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.compose import configure, resolve_setting
@@ -248,6 +248,7 @@ def play_episodes(
     market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None, on_actions: OnActions | None = None
 ) -> Trajectory:
     """Run a policy for all providers of all networks for one episode; both callbacks follow each step."""
+    uninstalled = policy.uninstalled
     policy.install(market)
     shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
     trajectory = Trajectory(
@@ -275,6 +276,8 @@ def play_episodes(
             on_actions(np.reshape(actions, shape))
         if on_step is not None:
             on_step()
+    for party in uninstalled:  # a user's next loop is in another market
+        party.lacks_market = True
     return trajectory
 
 
@@ -361,7 +364,8 @@ def measure_episodes(
         name=policy.name,
         controller=policy.controller,
         dispatch=policy.dispatch,
-        agent_steps=card["training"]["agent_steps"] if card else None,
+        agent_steps=total_steps(card) if card else None,
+        learned_quote=policy.has_learned_quote and bool(getattr(getattr(market, "terms", None), "quote_peers", 0)),
         metrics={name: np.array([row[name] for row in found]) for name in found[0]},
         curve=np.array(curves),
         latencies_s=tuple(latencies),

@@ -3,7 +3,7 @@
 import json
 import math
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
 from pathlib import Path
@@ -19,7 +19,7 @@ from wwwserve import former_names
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.statistics import Estimate
-from wwwserve.agents.policies.registry import HINDSIGHT
+from wwwserve.agents.policies.registry import HINDSIGHT, has_quote_weights
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.registry import Controller, Dispatch
@@ -58,13 +58,14 @@ class PolicyResult:
     name: str
     controller: "Controller"
     dispatch: "Dispatch"
-    agent_steps: int | None  # decisions in its training; None for policies without training
+    agent_steps: int | None  # decisions in all stages of its training; None for policies without training
     metrics: Mapping[str, Array]  # name -> (seeds,); nan: the episode gives no such value
     curve: Array  # (seeds, thresholds) SLO attainment
     latencies_s: tuple[Array, ...]  # one a seed: of every due request, unless a warning says otherwise; inf: no answer
     over_time: Array  # (seeds, bins) mean latency of the requests that arrived in each part of the episode; nan: none did
     wealth: Array  # (times, seeds, providers) credits
     providers: Mapping[str, Array]  # accounts, counters and metrics of each at the end, name -> (seeds, providers)
+    learned_quote: bool = False
 
     @property
     def is_active(self) -> NDArray[np.bool_]:
@@ -235,6 +236,11 @@ class ResultsTable:
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Give the title, the tables and the comparisons, as rich asks for them."""
+        yield from self._tables(options)
+        if note := quote_note(name for name, result in self.evaluation.played.items() if result.learned_quote):
+            yield Text(note)
+
+    def _tables(self, options: ConsoleOptions) -> RenderResult:
         if self.evaluation.is_elastic or self.subject:
             yield _ranking_table(self.evaluation, self.subject)
             return
@@ -259,6 +265,12 @@ class ResultsTable:
             columns = columns[fitting:]
         for line in _gains(self.evaluation):
             yield Text(line)
+
+
+def quote_note(names: Iterable[str]) -> str:
+    """Return the line under a table that names the rows with a learned quote; empty without any."""
+    listed = ", ".join(dict.fromkeys(names))
+    return f"With a learned quote: {listed}" if listed else ""
 
 
 def _ranking_table(evaluation: Evaluation, subject: str | None) -> Table:
@@ -311,11 +323,16 @@ def sweep_table(folder: Path) -> Table:
     shown.add_column("run", overflow="fold")
     for metric in SWEPT:
         shown.add_column(f"{metric}\n{METRICS[metric].unit}", justify="right")
+    with_quote = []
     for run in sorted(folder.iterdir(), key=lambda run: int(run.name.partition("_")[0]) if run.name[:1].isdecimal() else -1):
         file = run / "evaluation.json"
         if file.exists():
-            own = next(iter(json.loads(file.read_text(encoding="utf-8"))["policies"].values()))["summary"]
+            name, policy = next(iter(json.loads(file.read_text(encoding="utf-8"))["policies"].items()))
+            own = policy["summary"]
+            if policy.get("learned_quote") or ("learned_quote" not in policy and has_quote_weights(str(run / name))):
+                with_quote.append(run.name)
             shown.add_row(run.name, *(_cell(own[metric] and Estimate(*own[metric])).replace("\n", "  ") for metric in SWEPT))
+    shown.caption = quote_note(with_quote)
     return shown
 
 
@@ -379,6 +396,7 @@ def _policy_json(evaluation: Evaluation, played: PolicyResult) -> dict[str, Any]
         "controller": played.controller,
         "dispatch": played.dispatch,
         "agent_steps": played.agent_steps,
+        "learned_quote": played.learned_quote,
         **compared,
         "probability_of_improvement": {
             other: {metric: rounded(evaluation.improvement(played.name, other, metric)) for metric in played.metrics}

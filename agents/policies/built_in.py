@@ -27,6 +27,7 @@ class ConstantPolicy:
     """Takes the same levels at every decision; a masked level becomes the lowest allowed one."""
 
     observation_version = 3
+    lacks_market = False  # it depends on the market or has a quote function, and has not been installed
 
     def __init__(self, name: str, levels: Sequence[int] = NOOP, *, releases: bool = True) -> None:
         """Take levels of accept, forward, commit and, if given, price, and whether commit level 0 may release a GPU.
@@ -47,6 +48,7 @@ class ConstantPolicy:
         """See Policy.reset; there is no state."""
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        warn_without_market(self)
         if has_prices(observation) and len(self.levels) == HEADS:
             return at_fixed_markup(partial(ConstantPolicy.act, self), observation, mask)
         return self._act(observation, mask) if self._releases else without_release(self._act, observation, mask)
@@ -82,8 +84,6 @@ class MarketRules(ConstantPolicy):
 class RulePolicy(ConstantPolicy):
     """Applies a hand-written rule; a masked level becomes 0."""
 
-    lacks_market = False  # it depends on the market, and has not been told of one
-
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
         """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
         super().__init__(name, releases=False)
@@ -93,10 +93,6 @@ class RulePolicy(ConstantPolicy):
 
     def reset(self, decision_interval_s: float) -> None:
         self._control_s, self.state = decision_interval_s, 0.0
-
-    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
-        warn_without_market(self, observation)
-        return super().act(observation, mask)
 
     def wanted(self, observation: np.ndarray) -> Actions:
         """See ConstantPolicy.wanted; advances the time."""
@@ -109,6 +105,7 @@ class UniformPolicy(Sampling):
     """Samples each head uniformly from its allowed levels."""
 
     observation_version = 3
+    lacks_market = False
     _skipped_networks = 0
 
     def __init__(self, seed: int) -> None:
@@ -122,6 +119,7 @@ class UniformPolicy(Sampling):
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; drawn at random."""
+        warn_without_market(self)
         allowed = allowed_levels(mask, len(observation), head_count(observation))
         self.state += 1
         skipped = self._skipped_networks * len(allowed)

@@ -56,6 +56,7 @@ from wwwserve.agents.policies.registry import (
     CARD_FILE,
     CARD_VERSION,
     POLICY_FILE,
+    STAGES,
     PolicyError,
     action_levels,
     folder_of,
@@ -100,6 +101,9 @@ class Origin:
     quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of ALL_WEIGHT_NAMES
     ranges: Ranges | None = None  # of the observed entries
     run: str | None = None  # name of the run's folder
+    quote_steps: int = 0  # agent-steps of the other stages
+    imitation_steps: int = 0
+    warm_start_steps: int = 0
 
 
 class _OwnHiddenLayers(torch.nn.Module):
@@ -479,6 +483,8 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
     ranges = {"ranges": plain(origin.ranges)} if origin.ranges else {}
     entries, heads = card_entries(actor)
     quote_weights = dict(zip(ALL_WEIGHT_NAMES, origin.quote_weights, strict=False))
+    stated = {"agent_steps", "quote_steps"} if any(origin.quote_weights) else {"agent_steps"}
+    steps = {stage: getattr(origin, stage) for stage in STAGES if stage in stated or getattr(origin, stage)}
     return _dump(
         {
             "format": CARD_VERSION,
@@ -487,7 +493,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
             "commit": origin.source.commit,
             "dirty": origin.source.dirty,
             "policy_sha256": digest,
-            "training": {"agent_steps": origin.agent_steps, "wall_s": round(float(origin.wall_s), 1)},
+            "training": {**steps, "wall_s": round(float(origin.wall_s), 1)},
             **({"run": origin.run} if origin.run else {}),
             "wandb": origin.wandb,
             "seeds": plain(origin.seeds),

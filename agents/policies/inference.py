@@ -96,6 +96,7 @@ class OnnxPolicy(Sampling):
         self.card = read_card(self.folder)
         if "members" in self.card:
             raise PolicyError(f"{folder}: has a policy for each provider; name one, such as {member_folder(self.folder, 0)}")
+        self.lacks_market = "quote_weights" in self.card
         self.observation_version: int = self.card["observation"]["version"]
         self._size = SIZE_BY_VERSION[self.observation_version]
         self._draws, self._stride = 0, 1
@@ -173,7 +174,7 @@ class OnnxPolicy(Sampling):
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; errors as in `logits`."""
-        warn_without_market(self, observation)
+        warn_without_market(self)
         if self.observation_version <= 3 and has_prices(observation):
             return at_fixed_markup(self.act, observation, mask)
         if self.observation_version == 2:

@@ -65,17 +65,17 @@ def check_price_level(name: str, levels: Sequence[int], count: int) -> None:
 
 
 class NeedsMarket(Protocol):
-    name: str
     lacks_market: bool
 
 
-def warn_without_market(policy: NeedsMarket, observation: np.ndarray) -> None:
-    """Warn once that a policy plays a whole market without its quotes."""
-    if policy.lacks_market and len(observation) > 1:
+def warn_without_market(policy: NeedsMarket) -> None:
+    """Warn once that a policy plays without its quotes."""
+    if policy.lacks_market:
         policy.lacks_market = False
+        name = getattr(policy, "name", type(policy).__name__)
         warnings.warn(
-            f"{policy.name}: in a market with quotes, act() alone scores less than in evaluate, since the policy also decides "
-            "how providers quote; use wwwserve.play(policy, env), or install(batch) of the loaded policy",
+            f"{name}: in a market with quotes, act() alone scores less than in evaluate, since the policy also decides "
+            "how providers quote; call install(env) of the loaded policy before env.reset(), or use wwwserve.play(policy, env)",
             stacklevel=3,
         )
 

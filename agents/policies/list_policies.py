@@ -11,10 +11,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from wwwserve.agents.evaluation.results import show
+from wwwserve.agents.evaluation.results import quote_note, show
 from wwwserve.agents.evaluation.statistics import Estimate, cell, estimate
 from wwwserve.agents.policies.policy import load_trained
-from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, trained
+from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, total_steps, trained
 from wwwserve.conf import ConfigError, validate
 from wwwserve.conf.files import scenario_for
 from wwwserve.games import GAMES
@@ -130,6 +130,7 @@ def _list_current(found: Sequence[Entry]) -> int:
     for entry in found:
         if entry.name not in LEGACY:
             shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, cell(entry.score, ".3f"))
+    shown.caption = quote_note(entry.name for entry in found if "quote_weights" in entry.card and entry.name not in LEGACY)
     show(shown)
     print(f"For older releases and published experiments (docs/legacy.md): {', '.join(LEGACY)}")
     print("`wwwserve policies list --all` shows how each policy was trained.")
@@ -142,8 +143,9 @@ def _list_all(found: Sequence[Entry]) -> int:
 
     shown = Table("policy", "trained in", "agent-steps", f"{METRIC} there", Column("made by", overflow="fold"))
     for entry in found:
-        steps = f"{entry.card['training']['agent_steps']:,}"
+        steps = f"{total_steps(entry.card):,}"
         shown.add_row(entry.name, entry.home, steps, cell(entry.score, ".3f"), escape(str(entry.card["reproduce"])))
+    shown.caption = quote_note(entry.name for entry in found if "quote_weights" in entry.card)
     show(shown)
     return 0
 

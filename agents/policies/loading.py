@@ -2,7 +2,7 @@
 
 import inspect
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -56,6 +56,7 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
         base = load(levels, seed=seed) if quote else LoadedPolicy(text, "policy", "market", ConstantPolicy(text, _NEUTRAL))
         if not inspect.isfunction(function) or isinstance(base.policy, MarketRules):
             raise PolicyError(f"policies: {text} must be a policy that sets levels and a function, such as specialist+mine:quote")
+        base.expect_market(expects=True)
         return replace(base, name=text, quote=QuoteFunction(function=function))
     found = find(text)
     policy: Policy
@@ -93,7 +94,6 @@ def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPo
         name = Path(folder).resolve().name
         return replace(members[0], name=name, policy=Lineup(name, members, read_card(Path(folder))))
     policy = OnnxPolicy(folder, sample_seed=sample_seed)
-    policy.lacks_market = "quote_weights" in policy.card
     return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))
 
 
@@ -121,7 +121,11 @@ def _dispatch_of(policy: Policy, usual: Dispatch) -> Dispatch:
 
 
 def _quote_of(policy: Policy) -> QuoteFunction:
-    weights = policy.card.get("quote_weights", {}) if isinstance(policy, OnnxPolicy) else {}
+    return quote_on(policy.card if isinstance(policy, OnnxPolicy) else {})
+
+
+def quote_on(card: Mapping[str, Any]) -> QuoteFunction:
+    weights = card.get("quote_weights", {})
     names = WEIGHT_NAMES if weights.keys() <= set(WEIGHT_NAMES) else ALL_WEIGHT_NAMES
     return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in names))
 

@@ -65,8 +65,30 @@ class LoadedPolicy:
         """The version that the policy needs; one that reads no observation needs only the oldest."""
         return 2 if isinstance(self.policy, ConstantPolicy | UniformPolicy) else getattr(self.policy, "observation_version", 2)
 
-    def install(self, market: "BatchedMarket") -> None:
-        """Prepare a batch for an episode of this policy: who controls each provider, and how it quotes."""
+    @property
+    def has_learned_quote(self) -> bool:
+        return any(any(one.quote.weights) for one in (self, *self.overrides.values()))
+
+    @property
+    def uninstalled(self) -> list[Any]:
+        """The policies whose `act` would warn that no market has their quote."""
+        return [party for party in self._parties() if getattr(party, "lacks_market", False)]
+
+    def expect_market(self, *, expects: bool) -> None:
+        """Turn that warning on or off."""
+        for party in self._parties():
+            if hasattr(party, "lacks_market"):
+                party.lacks_market = expects
+
+    def install(self, market: Any) -> None:
+        """Prepare a batch or an environment for this policy: who controls each provider, and how it quotes."""
+        if not hasattr(market, "set_controller"):
+            env = market.unwrapped
+            if hasattr(env, "provider"):  # wwwserve/provider, whose other providers have their own policy
+                self.adapt(env.market.batch.terms)
+                env.market.batch.set_quote(self.quote, [env.provider])
+                return
+            market = getattr(env, "own_batch", env.batch)
         self._check_front_door(market)
         self._seat(market.providers)
         parties = self._parties()
@@ -141,10 +163,9 @@ class LoadedPolicy:
 
         errors   PolicyError if the market lacks the policy's levels of price
         """
+        self.expect_market(expects=False)
         for policy in self._parties():
             _adapt_prices(policy, terms)
-            if isinstance(policy, OnnxPolicy | RulePolicy):
-                policy.lacks_market = False
             if isinstance(policy, RulePolicy) and policy.rule in {specialist, specialist_with_quotes}:
                 policy.rule = specialist_with_quotes if terms.quote_peers else specialist
             is_built_in = isinstance(policy, ConstantPolicy | Autoscaler)

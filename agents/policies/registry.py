@@ -49,6 +49,8 @@ _DISPATCH_OF: dict[str, Dispatch] = {
 """Under all other policies, the providers place requests themselves."""
 STRANGER_NAMES = ("undercutter", "cartel", "retaliator", "free_rider")
 """Built-in rules of held-out populations; they set prices, too."""
+STAGES = "warm_start_steps", "imitation_steps", "agent_steps", "quote_steps"
+"""The counts under a card's `training`; `agent_steps` are those of the learner."""
 HINDSIGHT = "hindsight"
 _BUILT_IN: dict[str, tuple[Controller, Dispatch]] = {
     name: ("paper" if name == "paper" else "policy", _DISPATCH_OF.get(name, "market"))
@@ -245,9 +247,7 @@ def read_card(folder: Path) -> dict[str, Any]:
         raise PolicyError(f"{path}: is not YAML ({str(error).splitlines()[0]}); export the policy again") from error
     way_out = f"retrain it with the card's `reproduce` or check out {entry_of(path, card, 'commit')}"
     _expect(path, card, "format", CARD_VERSION, way_out)
-    steps = entry_of(path, card, "training.agent_steps")
-    if isinstance(steps, bool) or not isinstance(steps, int) or steps < 0:
-        raise PolicyError(f"{path}: training.agent_steps must be an integer >= 0, got {steps!r}; export the policy again")
+    _check_steps(path, card)
     version = entry_of(path, card, "observation.version")
     if version not in list(NAMES_BY_VERSION):
         raise PolicyError(f"{path}: observation.version is {version}, this build needs 2, 3, 4 or 5; {way_out}")
@@ -267,6 +267,36 @@ def read_card(folder: Path) -> dict[str, Any]:
             raise PolicyError(f"{path}: quote_weights must map known names to [-20, 20], got {name}: {weight}; {way_out}")
     _check_ranges(path, card["observation"].get("ranges", {}))
     return dict(card)
+
+
+def _check_steps(path: Path, card: Mapping[str, Any]) -> None:
+    entry_of(path, card, "training.agent_steps")
+    for stage in STAGES:
+        steps = card["training"].get(stage, 0)
+        if isinstance(steps, bool) or not isinstance(steps, int) or steps < 0:
+            raise PolicyError(f"{path}: training.{stage} must be an integer >= 0, got {steps!r}; export the policy again")
+
+
+def has_quote_weights(name: str) -> bool:
+    """Whether a name or path leads to a readable policy with a learned quote."""
+    try:
+        folder = folder_of(name)
+        return folder is not None and "quote_weights" in read_card(folder)
+    except PolicyError:
+        return False
+
+
+def stage_steps(card: Mapping[str, Any]) -> dict[str, int]:
+    """Return the agent-steps of each of STAGES. Cards up to 0.12.0 state those of a search only as a setting."""
+    steps = {stage: card["training"].get(stage, 0) for stage in STAGES}
+    if "quote_weights" in card and "quote_steps" not in card["training"]:
+        search = (card.get("config") or {}).get("quote_search") or {}
+        steps["quote_steps"] = round((search.get("share") or 0) * steps["agent_steps"])
+    return steps
+
+
+def total_steps(card: Mapping[str, Any]) -> int:
+    return sum(stage_steps(card).values())
 
 
 def _check_ranges(path: Path, ranges: object) -> None:

@@ -19,7 +19,8 @@ from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
-from wwwserve.agents.training.former_defaults import as_begun
+from wwwserve.agents.training.former_defaults import as_begun, began_with_former_defaults, undoing_overrides, without_new_defaults
+from wwwserve.agents.training.inputs import with_stored_lengths
 from wwwserve.agents.training.resume import (
     AUTO,
     command_of,
@@ -27,6 +28,7 @@ from wwwserve.agents.training.resume import (
     find_in_sweep,
     resume_path,
     run_folder_of,
+    stored_command,
     with_stored_settings,
 )
 from wwwserve.agents.training.run import finished_score, train_in
@@ -37,6 +39,7 @@ from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, quoted, text_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import continuing
+from wwwserve.conf.validation import warn_once
 
 STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
@@ -161,8 +164,14 @@ def job(config: DictConfig) -> float:
         with continuing(find_by_command(folder.parent, HydraConfig.get().overrides.task) if has_moved else None):
             run = checked(RunConfig, config, HydraConfig.get())
         check_fits(run)
+        undoing = undoing_overrides(run)
         if continues_sweep:
             folder = _folder_in_sweep(run, folder)
+        if continues_sweep and not (folder / "config.yaml").exists():
+            run = _joining(run, folder.parent)
+            folder = _folder_in_sweep(run, folder)
+        elif not run.resume and HydraConfig.get().mode == RunMode.MULTIRUN:
+            run = _joining(run, folder.parent)
         if run.resume == AUTO:
             run = as_begun(run, folder, [*map(key_of, HydraConfig.get().overrides.task)])
         with locked(folder):
@@ -170,7 +179,9 @@ def job(config: DictConfig) -> float:
             if score is not None:
                 print(f"resume=auto: the run in {folder} has finished; nothing is left to do")
                 return score
-            return train_in(run, folder, None, command_of(HydraConfig.get().overrides.task), _hydra_files(config)).score
+            undone = [override for override in undoing if override not in undoing_overrides(run)]
+            command = command_of([*HydraConfig.get().overrides.task, *undone])
+            return train_in(run, folder, None, command, _hydra_files(config)).score
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
     except KeyboardInterrupt as stop:
@@ -179,6 +190,24 @@ def job(config: DictConfig) -> float:
             way_on = "; run the same command again to continue"
         sys.stderr.write(f"stopped{way_on}\n")
         sys.exit(exit_status(stop))
+
+
+def _joining(run: RunConfig, sweep: Path) -> RunConfig:
+    """Give a new run the defaults of those in its sweep, and the lengths that they have read from the same logs."""
+    others = [config.parent for config in sorted(sweep.glob("*/config.yaml"))]
+    with suppress(ConfigError):  # a damaged run reports that itself
+        if undoing_overrides(run) and began_with_former_defaults(others):
+            way_out = "for today's defaults, set another hydra.sweep.dir"
+            warn_once(f"{sweep}: new runs get {' '.join(undoing_overrides(run))}, as this sweep began; {way_out}")
+            run = without_new_defaults(run)
+        for other in others:
+            if _scenario_of(shlex.split(stored_command(other))) == _scenario_of(HydraConfig.get().overrides.task):
+                return with_stored_lengths(run, other)
+    return run
+
+
+def _scenario_of(overrides: Sequence[str]) -> set[str]:
+    return {override.lstrip("+") for override in overrides if key_of(override).partition(".")[0] == "env"}
 
 
 def _folder_in_sweep(run: RunConfig, assigned: Path) -> Path:

@@ -1,14 +1,17 @@
-"""Lets a run of 0.11.0 or earlier continue by its own command, although the defaults of the open market have changed."""
+"""Lets a run, sweep or search of 0.11.0 or earlier continue as it began, although the defaults of the open market have changed."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+from omegaconf import OmegaConf
+
+from wwwserve.agents.training.derived_defaults import FORMER_VALUES, defaults_in
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import read_yaml
-from wwwserve.conf.compose import key_of
+from wwwserve.conf.compose import derived_keys, key_of
 from wwwserve.conf.validation import warn_once
 
 Run = TypeVar("Run", bound=RunConfig)
@@ -46,3 +49,29 @@ def as_begun(run: Run, folder: Path, given: Collection[str] = ()) -> Run:
     if former != run:
         warn_once(f"resume: the run in {folder} continues with its own defaults; for today's, start it in another hydra.run.dir")
     return former
+
+
+def undoing_overrides(run: RunConfig) -> list[str]:
+    """Return those of FORMER_DEFAULTS that would change a default of this run."""
+    return [override for override in FORMER_DEFAULTS if key_of(override) in defaults_in(run)]
+
+
+def without_new_defaults(run: Run) -> Run:
+    for key in defaults_in(run):
+        group, name = key.split(".")
+        run = replace(run, **{group: replace(getattr(run, group), **{name: FORMER_VALUES[key]})})
+    return run
+
+
+def began_with_former_defaults(folders: Iterable[Path]) -> bool:
+    """Whether one of these runs is of an earlier release, or has gone without a default that its command gives today."""
+    for folder in folders:
+        stored, written = read_yaml(folder / "config.yaml"), folder / ".hydra" / "config.yaml"
+        if "networks" not in stored.get("agents", {}) or stored["agents"]["name"] == "ppo_reserve":
+            continue
+        if is_of_earlier_release(stored):
+            return True
+        derived = derived_keys(OmegaConf.create(read_yaml(written))) if written.exists() else []
+        if any(key_of(override) in derived for override in former_overrides(stored)):
+            return True
+    return False

@@ -16,13 +16,13 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.policies.lineup import export_trained
-from wwwserve.agents.policies.registry import CARD_FILE, TUNED_OPEN_RULES, read_card
+from wwwserve.agents.policies.registry import CARD_FILE, TUNED_OPEN_RULES, folder_of, read_card, stage_steps, total_steps
 from wwwserve.agents.signals import Terminated
 from wwwserve.agents.training import curve
 from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import LoopOptions, Trained
-from wwwserve.agents.training.quote_stage import learn_quote
+from wwwserve.agents.training.quote_stage import learn_quote, with_exported_quote
 from wwwserve.agents.training.recipes import PolicyRecipe
 from wwwserve.agents.training.result import METRICS
 from wwwserve.agents.training.resume import AUTO, default_command, run_folder_of
@@ -63,6 +63,10 @@ def learn(
         )
     recorder = RangeRecorder(batch.observations.shape[-1])
     resumed = options.get("resumed")
+    if resumed:
+        start = run.quote_search.start if run.quote_search else None
+        resumed = options["resumed"] = with_exported_quote(resumed, _earlier_folder(run, folder), start)
+    warm_start_steps = _warm_start_steps(run, settings)
     if resumed and resumed.input_counts is not None and resumed.input_counts.shape == recorder.counts.shape:
         recorder.counts += resumed.input_counts.numpy()
     options["recorder"] = recorder
@@ -72,7 +76,7 @@ def learn(
         if resumed and run.curve_seeds and trained.steps not in dict(read_curves(folder / METRICS).get(WELFARE_CURVE, [])):
             options["on_update"](trained)  # the earlier start was stopped while it measured the last point
         began_s = time.perf_counter()
-        quote = learn_quote(recipe, trained, tracker, available_cpus(), folder, resumed)
+        quote, quote_steps = learn_quote(recipe, trained, tracker, available_cpus(), folder, resumed)
     finally:  # a run that is stopped has its curves, too
         torch.set_num_threads(threads)
         is_preempted = run.resume == AUTO and isinstance(sys.exception(), Terminated)  # its grace time is short
@@ -80,12 +84,32 @@ def learn(
     if "on_update" in options and picture:
         tracker.picture("curve/all", picture, trained.steps)
     ranges = recorder.ranges() or _exported_ranges(run, folder)
+    imitation_steps = _imitation_steps(settings, batch)
+    trained = replace(trained, quote_steps=quote_steps, imitation_steps=imitation_steps, warm_start_steps=warm_start_steps)
     return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=ranges), quote
+
+
+def _warm_start_steps(run: RunSettings, settings: Learner) -> int:
+    """Count the training of the first levels, and the search of the first quote if that is another policy's."""
+    levels, quote = (folder_of(name) if name else None for name in (settings.warm_start, getattr(run.quote_search, "start", None)))
+    steps = total_steps(read_card(levels)) if levels else 0
+    return steps + (stage_steps(read_card(quote))["quote_steps"] if quote and quote != levels else 0)
+
+
+def _imitation_steps(settings: Learner, batch: TrainingBatch) -> int:
+    imitation = getattr(settings, "imitation", None)
+    if settings.warm_start or not imitation or not imitation.applies_in(batch.terms):
+        return 0
+    return int(imitation.episodes * sum(market.rewards.size * market.steps_per_episode for market in markets_of(batch)))
+
+
+def _earlier_folder(run: RunSettings, folder: Path) -> Path:
+    return run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
 
 
 def _exported_ranges(run: RunSettings, folder: Path) -> Ranges:
     """Checkpoints of older releases have no input ranges, but the policy that their run exported may."""
-    earlier = run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
+    earlier = _earlier_folder(run, folder)
     for card in sorted(earlier.glob(f"[!.]*/{CARD_FILE}")):
         if ranges := read_card(card.parent).get("observation", {}).get("ranges"):
             return dict(ranges)
@@ -135,5 +159,8 @@ def export_policy(
         scores={},
         quote_weights=quote.weights,
         ranges=trained.ranges,
+        quote_steps=trained.quote_steps,
+        imitation_steps=trained.imitation_steps,
+        warm_start_steps=trained.warm_start_steps,
     )
     return export_trained(trained.policy, folder / run.title, origin)

@@ -45,6 +45,9 @@ class Trained:
     steps: int  # agent-steps, those before a resume included
     wall_s: float  # of learning, those before a resume included
     ranges: Ranges | None = None  # of the observed entries
+    quote_steps: int = 0  # agent-steps of the quote search
+    imitation_steps: int = 0
+    warm_start_steps: int = 0  # of all stages of the policies that it began with
 
 
 class CheckpointError(ValueError):
@@ -176,6 +179,7 @@ class TrainingLoop:
         saves_every_update: bool = False,
     ) -> None:
         self._recorder = recorder
+        self._quote_search = resumed.states.get(QUOTE_SEARCH) if resumed else None
         self._saves_every_update = saves_every_update
         self._on_save, self._on_update = on_save, on_update
         self.steps = resumed.steps if resumed else 0  # agent-steps so far
@@ -268,6 +272,8 @@ class TrainingLoop:
 
     def _checkpoint(self) -> Checkpoint:
         states = {name: part.state_dict() for name, part in self._parts.items()}
+        if self._quote_search:
+            states[QUOTE_SEARCH] = self._quote_search
         if self._recorder:
             states[_RECORDER] = {"counts": torch.from_numpy(self._recorder.counts)}
         return Checkpoint(self.steps, self.wall_s, self._tracker.id, states)

@@ -1,5 +1,6 @@
 """What a run prints, writes and logs once its policy is evaluated."""
 
+import time
 from dataclasses import asdict, replace
 from itertools import islice
 from pathlib import Path
@@ -9,12 +10,13 @@ from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_ta
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import write_json
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
-from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
-from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result, describe_verdict
+from wwwserve.agents.evaluation.results import ResultsTable, rounded, show
 from wwwserve.agents.evaluation.statistics import mean, paired_difference
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.policy import LoadedPolicy, load_trained
-from wwwserve.agents.policies.registry import folder_of, policy_files
+from wwwserve.agents.policies.policy import LoadedPolicy, load, load_trained
+from wwwserve.agents.policies.registry import folder_of, policy_files, read_card, stage_steps
+from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.commands import shipped_market
 from wwwserve.agents.training.result import METRICS, Result
@@ -26,13 +28,40 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand.count_plot import plot_demand
 from wwwserve.market.quote_function import QuoteFunction
 
+VERDICT_FACTOR = 8
+"""Episodes of the verdict for each of `eval_seeds`."""
 
-def report_scores(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
+
+def play_verdict(run: RunConfig, policy: Path, began_cpu_s: float) -> Comparison | None:
+    """Play the policy and the game's best rule on more episodes. Recorded days are too slow, and a fleet is another game."""
+    rule, seed, episodes = run.game.best_rule, run.eval_first_seed, VERDICT_FACTOR * run.eval_seeds
+    if rule not in run.baselines or rule == run.title or run.env.recorded or run.env.front_door:
+        return None
+    before_s = time.process_time()
+    subject = load_trained(policy, sample_seed=seed)
+    metrics = {}
+    with progress_bar("verdict", 2) as advance:
+        for player in subject, load(rule, seed=seed):
+            metrics[player.name] = {"welfare": welfare_by_episode(run, player, seed, episodes)}
+            advance()
+    now_s = time.process_time()
+    print(f"verdict: {episodes} episodes took {now_s - before_s:.1f} of the run's {now_s - began_cpu_s:.1f} CPU seconds so far")
+    return Comparison(metrics, subject.name, rule, "the game's best rule")
+
+
+def report_scores(
+    run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker, verdict: Comparison | None = None
+) -> None:
     """Show the comparison in the terminal, write it to the run's folder, and log it."""
     evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
     show(ResultsTable(evaluation, result.subject))
-    write_json(evaluation, folder, config=asdict(run), source=source()._asdict())
     points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
+    more = {}
+    if verdict and verdict.reference:
+        lead = verdict.gain(verdict.subject, verdict.reference)
+        points |= {"eval/lead": lead.point, "eval/lead_low": lead.low, "eval/lead_high": lead.high}
+        more["verdict"] = {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead)}
+    write_json(evaluation, folder, config=asdict(run), source=source()._asdict(), **more)
     tracker.log(points | {"eval/sweep_score": result.score}, steps)
     tracker.table("eval/scores", *evaluation.rows(), steps)
     if "price" in evaluation.played[result.subject].metrics:
@@ -62,7 +91,7 @@ def publish(run: RunConfig, policy: Path, result: Result, advice: Advice, tracke
     add_scores(policy, scores, **advice.card_entries)
     if run.output:
         policy = _copy_policy(policy, Path(run.output, run.title))
-    metadata = {"env": run.env.name, "agent_steps": steps, "scores": scores}
+    metadata = {"env": run.env.name, **stage_steps(read_card(policy)), "scores": scores}
     tracker.artifact(policy, result.artifact_name("policy", resumed_steps), metadata, steps)
     print(f"policy: {policy}")
     if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
@@ -88,20 +117,32 @@ def _copy_policy(policy: Path, target: Path) -> Path:
 
 
 def report(
-    run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Behaviour, advice: Advice, tracker: Tracker, *notes: str
+    run: RunConfig,
+    subject: LoadedPolicy,
+    result: Result,
+    behaviour: Behaviour,
+    advice: Advice,
+    tracker: Tracker,
+    *notes: str,
+    verdict: Comparison | None = None,
 ) -> None:
     """Draw and log report.png, and print its sentences, `notes` among them."""
     from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves  # loads matplotlib
-    from wwwserve.agents.evaluation.report.figure import draw_report
+    from wwwserve.agents.evaluation.report.figure import EXPORTED, draw_report
 
     comparison = advice.comparison or Comparison.with_baselines(result.evaluation, subject.name)
     if subject.dispatch == "front_door" and not run.env.front_door:
         warn_once(f"{subject.name} has a fleet's reward, so its welfare is not comparable with the baselines'; use env=fleets")
         comparison = replace(comparison, reference=None)
     curves = read_curves(result.folder / METRICS)
-    sentences = describe_result(comparison)
+    if result.policy and run.curve_seeds and WELFARE_CURVE in curves:
+        curves = {**curves, EXPORTED: [_exported_point(run, result.policy, curves[WELFARE_CURVE][-1])]}
+    sentences = describe_verdict(verdict, comparison) if verdict and not comparison.is_served else describe_result(comparison)
     if not comparison.is_served:
-        sentences = describe_learning(curves.get(WELFARE_CURVE, [])) + sentences
+        sentences = (
+            describe_learning([*dict([*curves[WELFARE_CURVE], *curves[EXPORTED]]).items()] if EXPORTED in curves else [])
+            + sentences
+        )
     sentences += notes
     if advised := advice.card_entries.get("advice"):
         sentences.append(f"Validation on other episodes advises serving {advised['policy']} under reserve={advised['reserve']}.")
@@ -115,13 +156,23 @@ def report(
     print("", *sentences, "", sep="\n")
 
 
+def _exported_point(run: RunConfig, policy: Path, last: tuple[float, float]) -> tuple[float, float]:
+    """Return the exported policy's point on the curve. A quote search or a time limit sets it apart from the learner's `last`."""
+    from wwwserve.agents.training.curve import SEED  # loads torch
+
+    stages = stage_steps(read_card(policy))
+    steps = stages["agent_steps"] + stages["quote_steps"]
+    if steps == last[0]:
+        return last
+    welfare = welfare_by_episode(run.curve_simulation, load_trained(policy, sample_seed=SEED), SEED, run.curve_seeds)
+    return steps, float(welfare.mean())
+
+
 def score_quote(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> list[str]:
     """Play the evaluation's episodes again with the formula, and log and describe what a learned quote adds."""
-    from wwwserve.agents.evaluation.plots import read_curves  # loads matplotlib
-
-    if "quote/reward_mean" not in read_curves(result.folder / METRICS):
+    if result.policy is None or not stage_steps(read_card(result.policy))["quote_steps"]:
         return []
-    if result.policy is None or not any(subject.quote.weights):
+    if not any(subject.quote.weights):
         return ["Validation did not favour a learned quote, so the policy keeps the formula."]
     plain = replace(load_trained(result.policy, sample_seed=run.eval_first_seed), quote=QuoteFunction())
     welfare = result.evaluation.played[subject.name].metrics["welfare"]

@@ -1,6 +1,7 @@
 """The stage of a run that learns the quote function: its search, curve, checkpoints and validation."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,8 @@ import numpy as np
 
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.policies.lineup import playable
+from wwwserve.agents.policies.loading import quote_on
+from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training import curve, quote_search
 from wwwserve.agents.training.loop import QUOTE_SEARCH, Checkpoint, Trained, read_checkpoint, write_checkpoint
@@ -26,18 +29,19 @@ _CURVE_POINTS = 4
 
 def learn_quote(
     recipe: PolicyRecipe, trained: Trained, tracker: Tracker, threads: int, folder: Path | None, resumed: Checkpoint | None
-) -> QuoteFunction:
-    """Return the quote function that goes with trained levels. Each generation is added to the checkpoint in `folder`."""
+) -> tuple[QuoteFunction, int]:
+    """Return the quote that goes with trained levels, and its search's agent-steps. Generations are checkpointed in `folder`."""
     run, settings = recipe.run, recipe.run.quote_search
     start = run.first_quote()
+    stored = resumed.states.get(QUOTE_SEARCH, {}) if resumed else {}
     if settings is None or not settings.share or not run.market.quote_peers:
-        return start
+        return _without_search(start, stored)
     given = recipe.quote_simulations(settings)
     markets = quote_search.paired_markets(given, settings.pairs, threads)
     count = quote_search.generation_count(markets, int(settings.share * trained.steps))
     if not count:
         print(f"quote search: {trained.steps:,} agent-steps are too few for a generation; raise agents.steps or quote_search.share")
-        return start
+        return _without_search(start, stored)
 
     interval_s = run.training_env.decision_interval_s
 
@@ -45,7 +49,7 @@ def learn_quote(
         policy = replace(playable(trained.policy, seed, interval_s), quote=quote)
         return sum(float(welfare_by_episode(one, policy, seed, episodes).mean()) for one in simulations)
 
-    state = _first_state(start, {"steps": trained.steps, **asdict(settings)}, resumed)
+    state = _first_state(start, {"steps": trained.steps, **asdict(settings)}, stored)
     save = _saver(folder, state)
     for values, step in state["log"]:  # a resumed run has dropped all metrics after its learner's last step
         tracker.log(values, step)
@@ -68,17 +72,57 @@ def learn_quote(
         **({"the first quote": start} if any(start.weights) else {}),
         "the learned quote": quote,
     }
+    steps = dict.fromkeys(candidates, _steps_of(state))
+    if "exported" in state and (earlier := _exported(state))[0] not in candidates.values():
+        candidates["the resumed run's quote"], steps["the resumed run's quote"] = earlier
     scores = {name: welfare(one, given, VALIDATION_SEED, episodes) for name, one in candidates.items()}
     best = max(scores, key=scores.__getitem__)
     listed = ", ".join(f"{score:,.0f} with {name}" for name, score in scores.items())
     print(f"quote search: keeping {best}. On {episodes} validation episodes, welfare is {listed}")
-    return candidates[best]
+    return candidates[best], steps[best]
 
 
-def _first_state(start: QuoteFunction, settings: dict[str, Any], resumed: Checkpoint | None) -> dict[str, Any]:
+def with_exported_quote(resumed: Checkpoint, earlier: Path, start: str | None) -> Checkpoint:
+    """Add the quote that the run in `earlier` has searched and exported, unless `quote_search.start` now names another."""
+    state = dict(resumed.states.get(QUOTE_SEARCH, {}))
+    for file in sorted(earlier.glob(f"[!.]*/{CARD_FILE}"), key=lambda file: file.stat().st_mtime):
+        with suppress(PolicyError):
+            card = read_card(file.parent)
+            steps = stage_steps(card)
+            if steps["agent_steps"] == resumed.steps and (steps["quote_steps"] or state.get("log")):
+                state["exported"] = list(quote_on(card).weights), steps["quote_steps"] or _steps_of(state)
+                state.setdefault("settings", card["config"].get("quote_search") or {})
+    if start not in {None, state.get("settings", {}).get("start")}:
+        state = {}
+    return resumed._replace(states=resumed.states | {QUOTE_SEARCH: state})
+
+
+def _exported(state: dict[str, Any]) -> tuple[QuoteFunction, int]:
+    weights, steps = state["exported"]
+    return QuoteFunction(tuple(weights)), steps
+
+
+def _steps_of(state: dict[str, Any]) -> int:
+    return int(state["log"][-1][1] - state["settings"]["steps"])
+
+
+def _without_search(start: QuoteFunction, stored: dict[str, Any]) -> tuple[QuoteFunction, int]:
+    if "exported" in stored:
+        print("quote search: keeping the quote of the resumed run; quote_search.start=always_on drops it")
+        return _exported(stored)
+    if stored.get("log"):
+        print("quote search: keeping the quote of the interrupted search, unvalidated; quote_search.start=always_on drops it")
+        return QuoteFunction(tuple(stored["weights"])), _steps_of(stored)
+    return start, 0
+
+
+def _first_state(start: QuoteFunction, settings: dict[str, Any], stored: dict[str, Any]) -> dict[str, Any]:
     """Continue a stored search only for the same levels and settings."""
-    stored = resumed.states.get(QUOTE_SEARCH, {}) if resumed else {}
-    return stored if stored.get("settings") == settings else {"settings": settings, "weights": list(start.weights), "log": []}
+    if stored.get("settings") == settings:
+        return stored
+    if stored:
+        print("quote search: starting again, since the resumed run has no search for these levels and settings")
+    return stored | {"settings": settings, "weights": list(start.weights), "log": []}
 
 
 def _saver(folder: Path | None, state: dict[str, Any]) -> Callable[[], None]:

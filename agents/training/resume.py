@@ -72,6 +72,8 @@ def with_stored_settings(
     command_file = folder / ".hydra" / "overrides.yaml"
     earlier = yaml.safe_load(command_file.read_text(encoding="utf-8")) if command_file.exists() else []
     given = set(map(key_of, overrides))
+    if _tracker_of([*earlier, *overrides]) != _tracker_of(earlier):
+        earlier = [line for line in earlier if not key_of(line).startswith("tracking.")]
     lines = [*(line for line in earlier if key_of(line) not in given), *overrides]
     if not (folder / "config.yaml").exists():
         return lines
@@ -174,6 +176,10 @@ def _stored_settings(folder: Path) -> dict[str, Any]:
         if env.get(size) == env.get(slots):
             env.pop(size, None)  # derived from the slots
     return merge({group: values for group, values in BEFORE.items() if group in stored}, stored)
+
+
+def _tracker_of(overrides: Sequence[str]) -> str:
+    return next((text_of(override) for override in reversed(overrides) if key_of(override) == "tracking"), "wandb")
 
 
 def _choices(overrides: Sequence[str]) -> dict[str, str]:

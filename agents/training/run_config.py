@@ -4,10 +4,11 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
+from wwwserve.agents.training.derived_defaults import defaults_in, derive
 from wwwserve.agents.training.readings import restore_readers
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
 from wwwserve.agents.training.resume import resume_path, run_folder_of, with_stored_settings
@@ -54,8 +55,20 @@ class RunConfig(RunSettings):
         except ValueError:  # a log that has just been rotated is empty
             return True
 
+    def note_defaults(self, keys: Sequence[str]) -> None:
+        """Let `configure` say which values only follow from other settings."""
+        derive(self, keys)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_defaults": defaults_in(self)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        derive(self, vars(self).pop("_defaults", ()))
+
     def __post_init__(self) -> None:
         super().__post_init__()
+        derive(self, defaults_in(self))
         if self.quote_search and self.quote_search.share is None:
             share = 0.0 if self.market.elastic or self.is_independent else 0.5
             object.__setattr__(self, "quote_search", replace(self.quote_search, share=share))
@@ -152,7 +165,7 @@ class RunConfig(RunSettings):
         from wwwserve.agents.training.quote_stage import learn_quote
         from wwwserve.agents.training.tracking import NoTracker
 
-        return learn_quote(self._policy_recipe, trained, NoTracker(), threads, None, None)
+        return learn_quote(self._policy_recipe, trained, NoTracker(), threads, None, None)[0]
 
     @property
     def _policy_recipe(self) -> PolicyRecipe:

@@ -1,5 +1,6 @@
 """The stages of a run, in order. `train_policy` is the default run."""
 
+import time
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -12,7 +13,7 @@ from wwwserve.agents.policies.policy import load, load_trained
 from wwwserve.agents.policies.registry import policy_files
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.baselines import evaluating_baselines
-from wwwserve.agents.training.outputs import publish, report, report_scores, score_quote
+from wwwserve.agents.training.outputs import play_verdict, publish, report, report_scores, score_quote
 from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe_of
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.resume import AUTO, WARM_START_COPY
@@ -75,6 +76,7 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     from wwwserve.agents.training.learning import export_policy, learn  # only a learner needs torch
 
     run, folder = start.run, start.folder
+    began_cpu_s = time.process_time()
     _keep_warm_start(recipe.agents, folder)
     batch = recipe.batch(start.seed, available_cpus())
     settings = start.with_time_left(recipe.learner_settings(batch))
@@ -87,10 +89,11 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
 
     result = Result(run.title, folder, policy, trained.steps, trained.wall_s, subject.name, evaluation, run.scored_metric)
     notes = score_quote(run, subject, result, tracker)
-    report_scores(run, subject, result, tracker)
+    verdict = play_verdict(run, policy, began_cpu_s)
+    report_scores(run, subject, result, tracker, verdict)
     advice = recipe.advise(policy, tracker, trained.steps)
     policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
-    report(run, subject, result, behaviour, advice, tracker, *notes)
+    report(run, subject, result, behaviour, advice, tracker, *notes, verdict=verdict)
     print(recipe.commands(policy, folder, advice))
     return replace(result, policy=policy)
 

@@ -1,5 +1,6 @@
 """Tracks a run in Weights & Biases: online with an API key, else offline. All files of wandb go to the run's folder."""
 
+import math
 import os
 import sys
 from collections.abc import Mapping, Sequence
@@ -19,6 +20,8 @@ STEP = "global_step"
 """The x axis of every chart: agent-steps."""
 _LEARNER_STEP = "learner_step"
 """The step of the learner's last update. The quote search counts on from there, so STEP can be higher."""
+_QUOTE_STEP = "quote_step"
+"""How far the search for the latest levels has come. STEP falls back to the learner's for the evaluation."""
 
 
 class WandbTracker:
@@ -33,17 +36,22 @@ class WandbTracker:
             raise
         self._run.define_metric(STEP)
         self._run.define_metric(_LEARNER_STEP, hidden=True)
+        self._run.define_metric(_QUOTE_STEP, hidden=True)
         self._run.define_metric("*", step_metric=STEP)
         self.id: str | None = self._run.id
         self.where: str | None = str(Path(self._run.dir).parent) if self._run.offline else self._run.url
         self._finished = False
         self._uploaded_step = -1  # by earlier starts of this run
         self._uploaded_learner_step = -1
+        self._uploaded_quote_step: float = -1
         if self._run.offline:
             sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
         elif run.history is not None:  # after a kill, the server may be behind the checkpoint or ahead of it
             self._uploaded_step = self._run.summary.get(STEP, -1)
             self._uploaded_learner_step = self._run.summary.get(_LEARNER_STEP, self._uploaded_step)
+            has_searched = self._run.summary.get("quote/reward_mean") is not None
+            is_over = has_searched and self._uploaded_step == self._uploaded_learner_step  # 0.12.0 has no _QUOTE_STEP
+            self._uploaded_quote_step = self._run.summary.get(_QUOTE_STEP, math.inf if is_over else self._uploaded_step)
         for values, step in run.history or ():  # offline, all of it: a signal may have truncated the files of earlier starts
             if step > self._uploaded_step:
                 self.log(values, step)
@@ -52,10 +60,12 @@ class WandbTracker:
         if "train/wall_s" in values:
             if step <= self._uploaded_learner_step:
                 return
-            self._uploaded_step = min(self._uploaded_step, step)  # new levels get a new quote search
-            values = {**values, _LEARNER_STEP: step}
-        if "quote/reward_mean" in values and step <= self._uploaded_step:
-            return
+            self._uploaded_quote_step = step  # new levels get a new quote search
+            values = {**values, _LEARNER_STEP: step, _QUOTE_STEP: step}
+        if "quote/reward_mean" in values:
+            if step <= self._uploaded_quote_step:
+                return
+            values = {**values, _QUOTE_STEP: step}
         if "curve/welfare" in values and step < self._uploaded_learner_step:
             return
         self._run.log({**values, STEP: step})

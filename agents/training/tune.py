@@ -16,7 +16,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
-from wwwserve.agents.training.former_defaults import former_overrides, is_of_earlier_release
+from wwwserve.agents.training.former_defaults import (
+    began_with_former_defaults,
+    former_overrides,
+    is_of_earlier_release,
+    undoing_overrides,
+    without_new_defaults,
+)
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.resume import changed_settings, resume_path, with_stored_settings
 from wwwserve.agents.training.run import RunConfig, train
@@ -237,10 +243,13 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
     def run(trial: optuna.Trial) -> float:
         """Train with drawn settings; returns the score on the validation seeds."""
         drawn = [f"{key}={span.draw(trial, key)}" for key, span in search.space.items()]
-        trial.set_user_attr("drawn", drawn)
         judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
         with continuing(first_trial):
             run = configure(RunConfig, [*overrides, *drawn, *judged])
+        if first_trial and began_with_former_defaults([first_trial]):  # a drawn value can turn on a newer default
+            drawn += undoing_overrides(run)
+            run = without_new_defaults(run)
+        trial.set_user_attr("drawn", drawn)
         run = replace(run, env=run.env.for_training())  # a search must not see the test days
         if isinstance(run.agents, ReserveLearner):
             run = replace(run, agents=replace(run.agents, eval_split="train"))

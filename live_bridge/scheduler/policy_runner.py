@@ -215,6 +215,7 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
         )
     with as_config_error("policy", name):
         found.policy.reset(decision_interval_s)
+    found.expect_market(expects=False)  # the scheduler applies its quote
     return found
 
 

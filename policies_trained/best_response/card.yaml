@@ -6,7 +6,7 @@ reproduce: wwwserve train agents=league agents.warm_start=ppo_wwwserve agents.wa
 commit: 3b0833ba37d04f9543c7738d20e5dd33c3233fd6
 dirty: true
 policy_sha256: 8a2c31339e2f7f5f96d5a83a2f2d562ceaaa20fabed31b2090819980c3aede5e
-training: {agent_steps: 2007040, wall_s: 79.8}
+training: {warm_start_steps: 10010624, agent_steps: 2007040, wall_s: 79.8}
 wandb: null
 seeds:
   train: 0

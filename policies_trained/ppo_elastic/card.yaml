@@ -6,7 +6,7 @@ reproduce: wwwserve train name=ppo_elastic 'mixture=[waves-chat,waves-prompts,wa
 commit: 7241ac208e02522e0c394c0b00c85edce3e0bcad
 dirty: false
 policy_sha256: 638fc2ffad9bb44cbe89b23e2b3eedb7788e1c1e12c8d7cf555fed0612a739d9
-training: {agent_steps: 22027008, wall_s: 944.0}
+training: {warm_start_steps: 9984000, agent_steps: 22027008, wall_s: 944.0}
 wandb: null
 seeds:
   train: 0

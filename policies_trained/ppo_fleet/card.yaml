@@ -6,7 +6,7 @@ reproduce: wwwserve train name=ppo_fleet 'mixture=[waves-chat,waves-prompts,wave
 commit: 31d85db00f5ab15dd1216bf8bc14f87918c591b8
 dirty: false
 policy_sha256: ae17b7395c83ea384b247482361a0531e893a51545fff09fcbcf2812033fd09e
-training: {agent_steps: 5013504, wall_s: 538.0}
+training: {warm_start_steps: 32011008, agent_steps: 5013504, wall_s: 538.0}
 wandb: null
 seeds:
   train: 0

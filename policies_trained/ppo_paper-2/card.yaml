@@ -5,7 +5,7 @@ reproduce: wwwserve train env=paper-2 agents.warm_start=ppo_wwwserve agents.netw
 commit: 3b0833ba37d04f9543c7738d20e5dd33c3233fd6
 dirty: true
 policy_sha256: 7dc2df6bf4114b34f4544bcae88e97a1d75d50e4d8ebf69f93be0ef4be3f90fa
-training: {agent_steps: 1507328, wall_s: 47.4}
+training: {warm_start_steps: 10010624, agent_steps: 1507328, wall_s: 47.4}
 wandb: null
 seeds:
   train: 0

@@ -5,7 +5,7 @@ reproduce: python train.py agents.copies=1 env=paper-3 agents.warm_start=ppo_www
 commit: 5d6bd874f7b59678f8602b934fbe2c0213548c6a
 dirty: false
 policy_sha256: 7277dfc6372bcc652496fea34a00af184e3341c73df8139f7254b9e7214da24f
-training: {agent_steps: 1511424, wall_s: 123.0}
+training: {warm_start_steps: 10010624, agent_steps: 1511424, wall_s: 123.0}
 wandb: null
 seeds:
   train: 0

@@ -4,7 +4,7 @@ reproduce: bash benchmarks/markets/train.sh ppo_provider asks
 commit: b35bdadb538f46c04f85a02604f7939005fc7748
 dirty: false
 policy_sha256: e841ff572bf210966ec2f21957fef849a50d850293492d91339c0431a2902e3c
-training: {agent_steps: 6062080, wall_s: 380.6}
+training: {warm_start_steps: 36000000, agent_steps: 6062080, wall_s: 380.6}
 wandb: null
 seeds:
   train: 15

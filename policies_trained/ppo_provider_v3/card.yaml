@@ -4,7 +4,7 @@ reproduce: wwwserve train preset=provider_v3 seed=0 tracking=none output=runs/se
 commit: fdc40c1dba5422f0d04975110f0bf1dc86ef9d13
 dirty: false
 policy_sha256: fa080c1348efce1a66e11436ff2e27c30b450bf7ad83a14426597cf0530e8200
-training: {agent_steps: 6064128, wall_s: 1084.9}
+training: {warm_start_steps: 42062080, agent_steps: 6064128, wall_s: 1084.9}
 wandb: null
 seeds:
   train: 0

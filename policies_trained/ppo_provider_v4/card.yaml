@@ -5,7 +5,7 @@ reproduce: wwwserve train preset=provider_v4 tracking=none output=runs/D agents.
 commit: 7ca6ae7b6747b115c5f495ccfac52f10d6411fff
 dirty: false
 policy_sha256: 268ffc0046e71cc1d81460aab8362cd87b9362578cec10ec415d218636ab74a3
-training: {agent_steps: 3032064, wall_s: 272.2}
+training: {warm_start_steps: 42062080, agent_steps: 3032064, wall_s: 272.2}
 wandb: null
 seeds:
   train: 0

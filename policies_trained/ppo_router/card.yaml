@@ -5,7 +5,7 @@ reproduce: wwwserve train name=ppo_router agents.warm_start=ppo_provider 'agents
 commit: 4139ff2e17a2707cd807375a74bbd8fe182109c3
 dirty: false
 policy_sha256: 57f7d1fc1afa184ce351769d70b06aba29cf5a579bbe53e16a78e471da90a5a5
-training: {agent_steps: 245760, wall_s: 3741.0}
+training: {warm_start_steps: 42062080, agent_steps: 245760, quote_steps: 24576000, wall_s: 3741.0}
 run: 2027-01-02_02-19-46_s0
 wandb: null
 seeds:

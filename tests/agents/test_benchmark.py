@@ -3,6 +3,7 @@
 import errno
 import json
 import shlex
+import shutil
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -15,6 +16,7 @@ from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.statistics import on_scale
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -248,3 +250,24 @@ def test_effort_welfare_and_cost_by_hand():
 
     found = reports.mechanisms({"none": result(200, 50, [8, 9]), "duels": result(180, 160, [1, 3])})["duels"]
     assert (*found.effort, found.welfare.point, found.cost.point, found.trade) == pytest.approx((0.8, 0.7, 0.9, 0.8, 0.1, 0.5))
+
+
+def test_a_policy_keeps_one_row_when_a_namesake_comes_and_goes(done, tmp_path):
+    for day, shipped in ("monday", "ppo_wwwserve"), ("tuesday", "ppo_wwwserve-2"):
+        shutil.copytree(folder_of(shipped), tmp_path / day / "own")
+    for policies, rows in ("monday/own", 1), ("monday/own,tuesday/own", 2), ("tuesday/own", 2):
+        benchmark("learners=[]", "tasks=[tiny]", f"policies=[{policies}]")
+        assert (tmp_path / "mine/table.md").read_text().count("own`") == rows
+
+
+@pytest.mark.parametrize(("command", "share"), [("", 0), ("quote_search.share=0", 1)])
+def test_a_new_learner_takes_the_defaults_of_the_stored_ones(done, tmp_path, command, share):
+    def planned(learners):
+        tasks = {"tiny": TINY | {"set": ["env=tiny", "market=open"]}}
+        (tmp_path / "mine.yaml").write_text(yaml.safe_dump(MINE | {"tasks": tasks, "learners": learners}))
+        return next(run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=."], "benchmark"), 1)).work.args
+
+    [(path, (_, facts))] = planned({"ppo": ["quote_search.share=0"]})[1].items()
+    path.parent.mkdir(parents=True)
+    path.write_text(json.dumps(facts | {"welfare": [0] * 3, "command": f"wwwserve train env=tiny market=open {command}"}))
+    assert configure(RunConfig, planned({"masked": ["agents=maskable_ppo"]})[0]).quote_search.share == share

@@ -93,3 +93,26 @@ def test_a_policy_that_acts_without_its_quotes_warns(env: Any, name: str) -> Non
     env.reset(seed=0)
     with pytest.warns(UserWarning, match=r"wwwserve\.play"):
         wwwserve.load(name).policy.act(env.batch.observations[0], env.batch.masks[0])
+
+
+@pytest.mark.parametrize("name", ["ppo_router", "ppo_router:x-x-4", "examples.own_quote:quote", "random+examples.own_quote:quote"])
+def test_a_policy_that_acts_for_one_agent_without_its_quote_warns(name: str) -> None:
+    with pytest.warns(UserWarning, match=r"install\(env\)"):
+        wwwserve.load(name).policy.act(np.zeros((1, 106), np.float32), np.ones((1, 20), np.int8))
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_a_loop_over_agents_with_an_installed_policy_earns_what_play_does() -> None:
+    router = wwwserve.load("ppo_router")
+    router.take_most_probable()
+    env = wwwserve.market_v4.parallel_env(max_cycles=5)
+    expected = sum(sum(env.step(actions)[1].values()) for actions in wwwserve.play(router, env, seed=3))
+    env = wwwserve.market_v4.env(max_cycles=5, mask="observation")
+    router.install(env)
+    env.reset(seed=3)
+    total = 0.0
+    for _ in env.agent_iter():
+        seen, reward, _, is_over, _ = env.last()
+        total += reward
+        env.step(None if is_over else router.policy.act(seen["observation"][None], seen["action_mask"][None])[0])
+    assert total == pytest.approx(expected)

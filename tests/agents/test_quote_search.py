@@ -1,6 +1,7 @@
 """What training adds in a market with quotes: a cloned start, a mixture of scenarios, a learned quote function."""
 
-from dataclasses import asdict
+import pickle
+from dataclasses import asdict, replace
 from unittest.mock import Mock
 
 import numpy as np
@@ -9,15 +10,22 @@ import torch
 import yaml
 
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import folder_of, read_card, total_steps
 from wwwserve.agents.training import quote_stage
-from wwwserve.agents.training.former_defaults import FORMER_DEFAULTS, with_former_defaults
+from wwwserve.agents.training.former_defaults import (
+    FORMER_DEFAULTS,
+    began_with_former_defaults,
+    with_former_defaults,
+    without_new_defaults,
+)
 from wwwserve.agents.training.imitation import imitate
-from wwwserve.agents.training.learning import learn
+from wwwserve.agents.training.learning import export_policy, learn
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.quote_search import _returns, search
 from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.agents.training.settings import Imitation, QuoteSearch
+from wwwserve.agents.training.tracking import NoTracker
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
@@ -125,3 +133,65 @@ def test_a_run_that_began_without_a_quote_search_continues_with_its_defaults(ove
     former = configure(RunConfig, [*FORMER_DEFAULTS, *overrides])
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(former)))
     assert with_former_defaults(configure(RunConfig, overrides), tmp_path) == former
+
+
+@pytest.fixture(scope="module")
+def cooperative():
+    return configure(RunConfig, ["env=tiny", "agents.peer_weight=0.6"])
+
+
+@pytest.mark.parametrize(
+    ("changes", "share", "heads"),
+    [
+        ({"independent": True, "peer_weight": 0.0}, 0, None),
+        ({"peer_weight": 0.0}, 1, None),
+        ({"fixed_levels": {"forward": 0}}, 1, ("accept", "commit")),
+        ({"peer_weight": 0.0, "heads": ("accept", "forward", "commit")}, 1, ("accept", "forward", "commit")),
+    ],
+)
+def test_defaults_yield_to_what_a_program_replaces(cooperative, changes, share, heads):
+    for run in cooperative, pickle.loads(pickle.dumps(cooperative)):
+        derived = replace(run, agents=replace(run.agents, **changes))
+        assert (derived.quote_search.share, derived.agents.heads) == (share, heads)
+
+
+def test_a_search_that_was_asked_for_does_not_yield():
+    run = configure(RunConfig, ["env=tiny", "quote_search.share=1"])
+    assert without_new_defaults(run) == run
+    with pytest.raises(ValueError, match="quote_search.share"):
+        replace(run, agents=replace(run.agents, independent=True))
+
+
+@pytest.mark.parametrize(("share", "is_former"), [("${learns_quote:1,null}", True), (0, False)])
+def test_a_sweep_has_former_defaults_only_if_its_command_did_not_set_them(cooperative, tmp_path, share, is_former):
+    stored = asdict(without_new_defaults(cooperative))
+    (tmp_path / ".hydra").mkdir()
+    (tmp_path / ".hydra/config.yaml").write_text(yaml.safe_dump(stored | {"quote_search": {"share": share}}))
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump(stored))
+    assert began_with_former_defaults([tmp_path]) == is_former
+    del stored["agents"]["activation"]
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump(stored))
+    assert began_with_former_defaults([tmp_path])
+
+
+@pytest.mark.long
+def test_more_steps_without_a_search_keep_the_quote_and_its_steps(validation, tmp_path):
+    def card(name, *overrides, earlier=None):
+        run = replace(configure(RunConfig, [*STAGE.split(), *overrides]), resume=earlier and str(tmp_path / earlier))
+        recipe, folder, resumed = recipe_of(run), tmp_path / name, earlier and read_checkpoint(tmp_path / earlier)
+        learned = learn(recipe, recipe.agents, recipe.batch(0, 1), NoTracker(), seed=0, folder=folder, resumed=resumed)
+        return read_card(export_policy(run, *learned, NoTracker(), folder=folder, command=None))
+
+    more = "agents.steps=168", "quote_search.share=0"
+    first, second = card("first"), card("second", *more, earlier="first")
+    assert (total_steps(first), total_steps(second)) == (144 + 144, 168 + 144)
+    assert second["quote_weights"] == first["quote_weights"]
+    (tmp_path / "second/ppo_tiny/card.yaml").unlink()  # as after a kill before the export
+    assert card("third", *more, earlier="second")["quote_weights"] == first["quote_weights"]
+    assert "quote_weights" not in card("plain", *more, "quote_search.start=always_on", earlier="first")
+
+
+def test_the_steps_of_the_router_include_its_search_and_its_warm_start():
+    router, provider = (read_card(folder_of(name)) for name in ("ppo_router", "ppo_provider"))
+    assert total_steps(router) == total_steps(provider) + 101 * 245_760
+    assert total_steps(router | {"training": {"agent_steps": 10}}) == 1010, "a card of 0.12.0"

@@ -1,5 +1,6 @@
 """The report of a run says what its evaluation measured."""
 
+import json
 from itertools import combinations
 
 import numpy as np
@@ -8,13 +9,14 @@ from matplotlib.figure import Figure
 from stand_ins import SmallMarket
 
 from wwwserve import RunConfig, configure, train
-from wwwserve.agents.evaluation.episodes import run_seeds
+from wwwserve.agents.evaluation.episodes import run_seeds, welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import evaluate
 from wwwserve.agents.evaluation.report.behaviour import BehaviourRecorder
 from wwwserve.agents.evaluation.report.labels import label_points
 from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
 from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.training import curve
 from wwwserve.envs.config_files import Simulation, scenario, terms
 
 
@@ -95,3 +97,22 @@ def test_the_behaviour_agrees_with_the_metrics_and_leaves_out_absent_providers()
 def test_only_heads_with_an_effect_are_shown(policy, market, heads):
     behaviour, _ = recorded(load(policy), market)
     assert list(behaviour.levels) == heads
+
+
+@pytest.mark.e2e
+def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(RunConfig, "baselines", ["pricing_autoscaler"])
+    small = "env=tiny tracking=none eval_seeds=2 curve_seeds=2 agents.networks=2 agents.rollout=4 agents.steps=72"
+    run = configure(RunConfig, [*small.split(), "quote_search.pairs=2", "agents.warm_start=ppo_router", "agents.hidden=[]"])
+    policy = train(run, tmp_path).policy
+
+    def welfare(name, seed, episodes):
+        return welfare_by_episode(run, load(name, seed=seed), seed, episodes).mean()
+
+    stored, out = json.loads((tmp_path / "evaluation.json").read_text()), capsys.readouterr().out
+    lead = welfare(policy, run.eval_first_seed, 16) - welfare("pricing_autoscaler", run.eval_first_seed, 16)
+    assert (stored["seeds"], stored["verdict"]["lead"][0]) == (2, pytest.approx(lead, rel=1e-5))
+    assert "In 144 agent-steps" in out and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in out
+    own = stored["policies"]["ppo_tiny"]
+    assert own["agent_steps"] == 66_883_840 + 144
+    assert own["learned_quote"] == load(policy).has_learned_quote == ("learned quote: ppo_tiny" in out)

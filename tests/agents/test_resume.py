@@ -93,3 +93,10 @@ def test_a_scenario_from_code_resumes_and_changes_under_the_weights_are_reported
     assert "env.name" in caplog.text and "agents.heads" in caplog.text
     with pytest.raises(ConfigError, match=r"agents\.entries"):
         check_changes(tmp_path, asdict(replace(run, agents=replace(run.agents, entries=("committed", "markup")))))
+
+
+def test_only_another_tracker_drops_the_settings_of_the_first(tmp_path: Path) -> None:
+    (tmp_path / ".hydra").mkdir()
+    (tmp_path / ".hydra/overrides.yaml").write_text("[env=tiny, ++tracking.mode=offline]")
+    assert configure(RunConfig, [f"resume={tmp_path}", "tracking=none"]).tracking.name == "none"
+    assert configure(RunConfig, [f"resume={tmp_path}", "tracking=wandb"]).tracking.mode == "offline"

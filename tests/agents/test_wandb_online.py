@@ -82,6 +82,8 @@ def test_online_mode_overrides_that_of_wandb(server, mode):
         ({"global_step": 3}, [4, 5, 6]),
         pytest.param({"global_step": 5, "learner_step": 4}, [6], id="stopped in the quote search"),
         pytest.param({"global_step": 5, "learner_step": 2}, [3, 4, 5, 6], id="and continued with more steps"),
+        pytest.param({"global_step": 4, "learner_step": 4, "quote_step": 6}, [], id="evaluated after the search"),
+        pytest.param({"global_step": 4, "learner_step": 4, "quote/reward_mean": 1}, [], id="the same in 0.12.0"),
     ],
 )
 def test_a_repeated_job_uploads_each_update_once(server, tmp_path, uploaded, sent):
@@ -98,7 +100,7 @@ def test_a_repeated_job_uploads_each_update_once(server, tmp_path, uploaded, sen
         tracker.log({"quote/reward_mean": 1.0}, 6)
         tracker.finish()
     assert [call.args[0]["global_step"] for call in log.call_args_list] == sent
-    assert {call.args[0].get("learner_step") for call in log.call_args_list} == {None, *sent} - {5, 6}
+    assert {call.args[0].get("learner_step") for call in log.call_args_list} == {step if step < 5 else None for step in sent}
 
 
 def test_an_offline_restart_records_the_whole_history_after_wandbs_process_was_killed(server, tmp_path):

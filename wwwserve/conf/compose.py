@@ -74,6 +74,25 @@ def _select_heads(*, _root_: DictConfig) -> list[str] | None:
     return [head for head in ("accept", "forward", "commit") if head not in fixed] or None
 
 
+def derived_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what ${learns_quote:1,null} and ${learned_heads:} give beside these settings, by key."""
+    values = OmegaConf.create(dict(settings))
+    heads = _select_heads(_root_=values)
+    return {"quote_search.share": 1.0 if _learns_quote(values) else None, "agents.heads": tuple(heads) if heads else None}
+
+
+def derived_keys(values: DictConfig) -> list[str]:
+    """Return the keys to which those two resolvers give a value."""
+    written = OmegaConf.to_container(values)
+    assert isinstance(written, dict)
+    defaults = ("quote_search", "share", "${learns_quote:1,null}"), ("agents", "heads", "${learned_heads:}")
+    return [
+        f"{group}.{name}"
+        for group, name, text in defaults
+        if isinstance(written.get(group), dict) and written[group].get(name) == text and values[group][name]
+    ]
+
+
 OmegaConf.register_new_resolver("learned_heads", _select_heads, replace=True)
 OmegaConf.register_new_resolver("learns_quote", lambda yes, no, *, _root_: yes if _learns_quote(_root_) else no, replace=True)
 OmegaConf.register_new_resolver("goal", _select_by_goal, replace=True)
@@ -166,6 +185,8 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     if resumed and restore_readers:
         restore_readers(plain, resumed)
     settings = validate(kind, plain, _layers(values, hydra_config, config).locate)
+    if hasattr(settings, "note_defaults"):
+        settings.note_defaults(derived_keys(values))
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())
     return settings

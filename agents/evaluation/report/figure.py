@@ -22,6 +22,8 @@ from wwwserve.plotting import optional_figure
 
 GREY, PALE = "#6b7078", "#d9dde3"
 QUOTE_CURVE = "quote/welfare"
+EXPORTED = "exported"
+"""A curve with one point: that of the exported policy."""
 MAX_LEGEND_LEVELS = 7
 STYLE: dict[Any, Any] = {
     "font.size": 10.5,
@@ -67,9 +69,10 @@ def draw_report(
     with rc_context(STYLE):
         figure = Figure(figsize=(15, 11), dpi=110)
         FigureCanvasAgg(figure)
-        figure.text(0.02, 0.962, title, fontsize=19, fontweight="bold")
-        summary = figure.text(0.02, 0.944, _in_lines(sentences), fontsize=12, va="top", linespacing=1.5)
-        summary.set_fontsize(12 * min(1.0, 0.93 * figure.bbox.width / summary.get_window_extent().width))
+        figure.text(0.02, 0.969, title, fontsize=19, fontweight="bold")
+        summary = figure.text(0.02, 0.956, _in_lines(sentences), fontsize=12, va="top", linespacing=1.3)
+        width, height = np.divide(summary.get_window_extent().size, figure.bbox.size)
+        summary.set_fontsize(12 * min(1.0, 0.93 / width, 0.085 / height))
         for x, y, question in ((0.02, 0.84, "Did it learn?"), (0.34, 0.84, "Is it good?"), (0.02, 0.435, "What does it do?")):
             figure.text(x, y, question, fontsize=15, fontweight="bold")
         _learning(figure.add_axes((0.055, 0.535, 0.26, 0.27)), curves, comparison)
@@ -91,8 +94,8 @@ def _note(axes: Axes, text: str) -> None:
 
 
 def _in_lines(sentences: Sequence[str]) -> str:
-    """Four lines fit above the panels."""
-    return "\n".join([*sentences[:3], " ".join(sentences[3:])])
+    """The notes after the third sentence share their lines."""
+    return "\n".join([*sentences[:3], *textwrap.wrap(" ".join(sentences[3:]), 185)])
 
 
 def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
@@ -103,6 +106,10 @@ def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
             points = [curves[WELFARE_CURVE][-1], *curves[QUOTE_CURVE]]
             axes.plot(*np.transpose(points), "o-", color=GREEN, linewidth=2.2, markersize=4, zorder=2.9)
             axes.annotate("quote search", points[len(points) // 2], (0, -22), textcoords="offset points", color=GREEN, ha="center")
+        for point in curves.get(EXPORTED, ()):
+            axes.plot(*point, "*", color=INK, markersize=11, zorder=4)
+            axes.annotate(EXPORTED, point, (6, 7), textcoords="offset points", ha="right")
+            axes.margins(y=0.1)
         baselines = [name for name in curves if name.startswith("curve/") and name != WELFARE_CURVE]
         baselines.sort(key=lambda name: -curves[name][-1][1])
         for name, dashes in zip(baselines, ("--", "-.", ":"), strict=False):

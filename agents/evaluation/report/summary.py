@@ -67,6 +67,17 @@ def describe_learning(curve: Sequence[tuple[float, float]]) -> list[str]:
     return [f"{span}, welfare on the learning curve's episodes went from {first:,.0f} to {last:,.0f}."]
 
 
+def describe_verdict(verdict: Comparison, table: Comparison) -> list[str]:
+    """State the result of many episodes against one rule, and what the table's fewer episodes add."""
+    subject, rule, best = verdict.subject, str(verdict.reference), table.reference
+    service = f"it {_service(table, subject)}; {rule} {_service(table, rule, is_brief=True)}"
+    sentences = [describe_result(verdict)[0], f"On the first {table.episodes}, {service}."]
+    if best and best != rule:
+        welfare = f"{table.mean(best, 'welfare'):,.0f} against the policy's {table.mean(subject, 'welfare'):,.0f}"
+        sentences.append(f"On those, the best baseline is {best}, with {welfare}.")
+    return sentences
+
+
 def describe_result(comparison: Comparison) -> list[str]:
     """A policy is ahead or behind only if the interval of the paired difference excludes 0."""
     subject, reference = comparison.subject, comparison.reference

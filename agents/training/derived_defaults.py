@@ -1,0 +1,52 @@
+"""The defaults of `quote_search.share` and `agents.heads` follow from other settings, and yield if a program replaces those.
+
+`dataclasses.replace` passes on nothing but values, so a default is told from an equal, explicit value by its identity.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import cache
+from typing import Any
+
+from wwwserve.agents.training.run_settings import RunSettings
+from wwwserve.conf.compose import derived_defaults
+
+FORMER_VALUES = {"quote_search.share": 0.0, "agents.heads": None}
+"""Up to 0.11.0, in the open market."""
+
+
+@cache
+def _marked(value: float | tuple[str, ...]) -> float | tuple[str, ...]:
+    """Return the one object that stands for this value as a default."""
+    return (*value,) if isinstance(value, tuple) else value + 0.0
+
+
+def _get(run: RunSettings, key: str) -> Any:
+    group, name = key.split(".")
+    return getattr(getattr(run, group), name, None)
+
+
+def _set(run: RunSettings, key: str, value: object) -> None:
+    group, name = key.split(".")
+    object.__setattr__(run, group, replace(getattr(run, group), **{name: value}))
+
+
+def defaults_in(run: RunSettings) -> list[str]:
+    """Return the keys that nobody has set, and whose default differs from FORMER_VALUES."""
+    values = {key: _get(run, key) for key in FORMER_VALUES}
+    return [key for key, value in values.items() if value and isinstance(value, float | tuple) and value is _marked(value)]
+
+
+def derive(run: RunSettings, keys: Iterable[str]) -> None:
+    """Give these keys of a run under construction the defaults that suit its other settings."""
+    for key in keys:
+        agents = {name: getattr(run.agents, name, None) for name in ("name", "independent")}
+        agents["fixed_levels"] = list(getattr(run.agents, "fixed_levels", None) or ())
+        settings = {
+            "env": {"buyers": bool(run.env.buyers), "front_door": bool(run.env.front_door)},
+            "market": {"elastic": int(run.market.elastic), "payment": bool(run.market.payment)},
+            "agents": agents | {"peer_weight": float(getattr(run.agents, "peer_weight", 0.0))},
+            "drawn_markets": bool(run.drawn_markets),
+        }
+        value = derived_defaults(settings)[key]
+        _set(run, key, _marked(value) if value else FORMER_VALUES[key])
