@@ -191,7 +191,7 @@ DIFFERENCES = (
     Difference(
         "rejections",
         "gives a request up at its deadline",
-        "asks idle peers, and rejects it once a miss is forecast or the queue is full; a request without a deadline keeps waiting",
+        "may ask idle peers, and rejects it once a miss is forecast or the queue is full; one without a deadline keeps waiting",
         reject_nothing,
     ),
     Difference(
