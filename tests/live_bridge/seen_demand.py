@@ -25,7 +25,7 @@ def draw_clients(seed):
         "route": route,
         "script": [*TOKENS][(seed + 1 + seed // 4) % 4],
         "limit": 100_000 if route == "messages" else draw.choice([None, None, 100_000]),  # Anthropic's API requires one
-        "stream": (seed + seed // 4) % 2 == 1,
+        "stream": route.endswith("completions") and (seed + seed // 4) % 2 == 1,  # a fake engine streams no other
         "restarts": draw.random() < 0.5,
     }
 

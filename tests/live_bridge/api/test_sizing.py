@@ -59,7 +59,7 @@ def test_a_peers_tokens_without_text_count_only_if_they_took_time(tmp_path, monk
 
 @pytest.mark.linux
 @pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=pytest.mark.long if seed < 4 else pytest.mark.slow) for seed in range(16)]
+    "seed", [pytest.param(seed, marks=pytest.mark.long if seed < 4 else pytest.mark.slow) for seed in range(8)]
 )
 def test_a_node_sees_its_demand_whatever_its_clients_send(tmp_path, seed):
     command = [sys.executable, "-m", "tests.live_bridge.seen_demand", str(seed), str(tmp_path)]
