@@ -1,6 +1,7 @@
 """Do nodes match the simulator, whether or not clients state a limit? Rows are cached in runs/clients."""
 
 import argparse
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from statistics import fmean
@@ -42,7 +43,7 @@ def play(seed: int, horizon_s: int, clients: str, *, streams: bool) -> dict[str,
     }
 
 
-def table(results: dict[str, Any]) -> str:
+def table(results: Mapping[str, Any]) -> str:
     episodes, rows = results["episodes"], []
     for clients, label in CLIENTS.items():
         played = [episode for episode in episodes if episode["clients"] == clients]

@@ -1,5 +1,6 @@
 """What a node's estimator of answer lengths adds to one mean for each tier: simulated as served, or on a request log."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from statistics import fmean
 from typing import Any
@@ -46,7 +47,7 @@ def play(env: Scenario, episodes: int) -> dict[str, Any]:
     }
 
 
-def table(results: dict[str, Any]) -> str:
+def table(results: Mapping[str, Any]) -> str:
     rows = []
     for name, one in results["scenarios"].items():
         cells = [f"{attainment:.1%} at {cost:.3f}" for attainment, cost in zip(one["attainment"], one["gpu_cost"], strict=True)]
