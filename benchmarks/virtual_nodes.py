@@ -13,10 +13,11 @@ import resource
 import sys
 import tempfile
 import time
-from functools import lru_cache, partial
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
+from benchmarks import virtual_patches
 from benchmarks.virtual_loop import ThreadlessLoop
 
 if TYPE_CHECKING:
@@ -50,29 +51,13 @@ class _Loop(ThreadlessLoop):
 
 def _patch(loop: _Loop) -> None:
     """Replace clocks and threads before live_bridge binds them, and save work that decides nothing."""
-    time.monotonic = time.perf_counter = loop.read_clock
-    time.time = lambda: 1.8e9 + loop.read_clock()
-    time.time_ns = lambda: round(1e9 * time.time())
-    os.fsync = lambda _: None
+    virtual_patches.patch(loop.read_clock, lambda: 1.8e9 + loop.read_clock())
 
     from live_bridge import identity
-    from live_bridge.engine import prometheus
-    from live_bridge.http import client
     from live_bridge.observability.status import NodeStatus
-    from live_bridge.scheduler import policy_runner
     from live_bridge.tools import load_generator
 
-    class InlineInference(policy_runner.InferenceThread):
-        def __init__(self) -> None:
-            self.close = lambda: None
-
-        def ask(self, policy: Any, seen: Any) -> Any:
-            return loop.run_in_executor(None, policy_runner.ask, policy, *seen)
-
-    policy_runner.InferenceThread = InlineInference
-    client.SWEEP_S = load_generator.PROBE_S = 1.0
-    parse = prometheus.samples
-    prometheus.samples = lru_cache(4096)(lambda *args: list(parse(*args)))
+    load_generator.PROBE_S = 1.0
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
     vars(identity).update(  # nobody forges a signature here
         crypto_sign=lambda message, secret: hashlib.blake2b(message, key=secret).digest(), crypto_sign_open=lambda *_: b""

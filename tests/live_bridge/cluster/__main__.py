@@ -3,7 +3,7 @@
 import os
 import sys
 
-from .patches import patch_nodes, patch_standard_library, save_cpu_time
+from .hooks import attach
 from .processes import Kernel
 
 ENVIRONMENT = {"PYTHONHASHSEED": "0", "OMP_NUM_THREADS": "1"}
@@ -14,9 +14,7 @@ if __name__ == "__main__":
     if not ENVIRONMENT.items() <= os.environ.items():
         os.execve(sys.executable, sys.orig_argv, os.environ | ENVIRONMENT)
     kernel = Kernel()
-    patch_standard_library(kernel)
-    patch_nodes()
-    save_cpu_time()
+    attach(kernel)
 
     from .cli import main
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from . import accidents, accounts, invariants  # noqa: F401 - importing the first registers its faults
 from .cluster import POLICIES, SimulatedCluster
 from .faults import FAULTS, long_outage
-from .patches import seed_randomness
+from .hooks import seed_randomness
 from .planted_bugs import BUGS
 
 DEFAULT_FAULTS = [*FAULTS, "burst", "burst", "crash"]

@@ -13,8 +13,8 @@ from pathlib import Path
 from live_bridge.config import load_terms
 from live_bridge.http.client import HttpClient
 
+from .hooks import record_escrows
 from .members import Member
-from .patches import record_escrows
 from .users import SLO_S, UserRequest
 
 LOG = logging.getLogger(__name__)
