@@ -208,9 +208,9 @@ def file_digests(entrant: Entrant) -> list[str]:
 
 def has_class(entrant: Entrant) -> bool:
     """Whether a class takes part: it can load weights from anywhere, so its results are never reused."""
-    from wwwserve.agents.policies.registry import CLASS, split_quote
+    from wwwserve.agents.policies.registry import user_code_of
 
-    return any(CLASS.fullmatch(name) or split_quote(name)[1] for name in (entrant.policy, *entrant.overrides))
+    return any(user_code_of(name) for name in (entrant.policy, *entrant.overrides))
 
 
 def input_digests(simulation: episodes.Simulation) -> list[str]:

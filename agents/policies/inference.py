@@ -24,7 +24,16 @@ from wwwserve.agents.policies.interface import (
     warn_without_market,
 )
 from wwwserve.agents.policies.price_head import at_fixed_markup, has_prices, with_assumed_prices
-from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, entry_of, markups_of, member_folder, read_card
+from wwwserve.agents.policies.registry import (
+    CARD_FILE,
+    POLICY_FILE,
+    PolicyError,
+    entry_of,
+    markups_of,
+    member_folder,
+    quote_on,
+    read_card,
+)
 from wwwserve.conf import validate
 from wwwserve.market.action import COMMIT, by_head, head_sizes, mask_index, mask_width
 from wwwserve.market.market_config import OPEN_VERSION
@@ -96,7 +105,7 @@ class OnnxPolicy(Sampling):
         self.card = read_card(self.folder)
         if "members" in self.card:
             raise PolicyError(f"{folder}: has a policy for each provider; name one, such as {member_folder(self.folder, 0)}")
-        self.lacks_market = "quote_weights" in self.card
+        self.lacks_market = quote_on(self.card).kind.has_weights
         self.observation_version: int = self.card["observation"]["version"]
         self._size = SIZE_BY_VERSION[self.observation_version]
         self._draws, self._stride = 0, 1

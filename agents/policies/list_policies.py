@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from wwwserve.agents.evaluation.results import quote_note, show
 from wwwserve.agents.evaluation.statistics import Estimate, cell, estimate
 from wwwserve.agents.policies.policy import load_trained
-from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, total_steps, trained
+from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, quote_on, read_card, total_steps, trained
 from wwwserve.conf import ConfigError, validate
 from wwwserve.conf.files import scenario_for
 from wwwserve.games import GAMES
@@ -130,7 +130,7 @@ def _list_current(found: Sequence[Entry]) -> int:
     for entry in found:
         if entry.name not in LEGACY:
             shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, cell(entry.score, ".3f"))
-    shown.caption = quote_note(entry.name for entry in found if "quote_weights" in entry.card and entry.name not in LEGACY)
+    shown.caption = quote_note(entry.name for entry in found if quote_on(entry.card).kind.has_weights and entry.name not in LEGACY)
     show(shown)
     print(f"For older releases and published experiments (docs/legacy.md): {', '.join(LEGACY)}")
     print("`wwwserve policies list --all` shows how each policy was trained.")
@@ -145,7 +145,7 @@ def _list_all(found: Sequence[Entry]) -> int:
     for entry in found:
         steps = f"{total_steps(entry.card):,}"
         shown.add_row(entry.name, entry.home, steps, cell(entry.score, ".3f"), escape(str(entry.card["reproduce"])))
-    shown.caption = quote_note(entry.name for entry in found if "quote_weights" in entry.card)
+    shown.caption = quote_note(entry.name for entry in found if quote_on(entry.card).kind.has_weights)
     show(shown)
     return 0
 

@@ -2,7 +2,7 @@
 
 import inspect
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,12 +16,14 @@ from wwwserve.agents.policies.interface import Policy
 from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, member_seed
 from wwwserve.agents.policies.registry import (
     CLASS,
+    FORMULA,
     HINDSIGHT,
     TARGET,
     Dispatch,
     PolicyError,
     find,
     members_of,
+    quote_on,
     read_card,
     split_quote,
 )
@@ -31,7 +33,6 @@ from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import NOOP
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.quote_function import QuoteFunction
-from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
 
 _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
@@ -45,19 +46,14 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     name_or_path  a built-in policy (`rules` in games.py), constant:ACCEPT-FORWARD-COMMIT (levels 0..4), the name of a folder in
                   policies_trained, or the path of a folder; behind these two, levels that are held fixed: ppo_wwwserve:x-x-4;
                   or package.module:Class, a class with the methods of Policy that is made without arguments;
-                  package.module:function, a quote function, alone or behind a policy: specialist+package.module:function
+                  package.module:function, a quote function, alone or behind a policy: specialist+package.module:function;
+                  +formula behind a trained policy, for its levels without its learned quote: ppo_router+formula
     seed          of the draws of `random` and of trained policies
     errors        PolicyError for a name that is not known and for a folder that cannot be used
     """
     text = str(name_or_path)
-    levels, quote = split_quote(text)
-    if quote or (CLASS.fullmatch(text) and inspect.isfunction(_import(text))):
-        function = _import(quote or text)
-        base = load(levels, seed=seed) if quote else LoadedPolicy(text, "policy", "market", ConstantPolicy(text, _NEUTRAL))
-        if not inspect.isfunction(function) or isinstance(base.policy, MarketRules):
-            raise PolicyError(f"policies: {text} must be a policy that sets levels and a function, such as specialist+mine:quote")
-        base.expect_market(expects=True)
-        return replace(base, name=text, quote=QuoteFunction(function=function))
+    if split_quote(text)[1] or (CLASS.fullmatch(text) and inspect.isfunction(_import(text))):
+        return _with_named_quote(text, seed)
     found = find(text)
     policy: Policy
     if found.folder is not None:
@@ -82,6 +78,21 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     else:
         policy = ConstantPolicy(text, found.levels or NOOP, releases=found.levels is not None)
     return LoadedPolicy(text, found.controller, _dispatch_of(policy, found.dispatch), policy, quote=_quote_of(policy))
+
+
+def _with_named_quote(text: str, seed: int) -> LoadedPolicy:
+    levels, quote = split_quote(text)
+    if quote == FORMULA:
+        find(text)  # refuses a policy that is not trained
+        base = load(levels, seed=seed)
+        base.expect_market(expects=False)
+        return replace(base, name=f"{base.name}+{FORMULA}", quote=QuoteFunction())
+    function = _import(quote or text)
+    base = load(levels, seed=seed) if quote else LoadedPolicy(text, "policy", "market", ConstantPolicy(text, _NEUTRAL))
+    if not inspect.isfunction(function) or isinstance(base.policy, MarketRules):
+        raise PolicyError(f"policies: {text} must be a policy that sets levels and a function, such as specialist+mine:quote")
+    base.expect_market(expects=True)
+    return replace(base, name=text, quote=QuoteFunction(function=function))
 
 
 def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:
@@ -110,8 +121,9 @@ def with_distinct_names(policies: Sequence[LoadedPolicy]) -> list[LoadedPolicy]:
         own, namesakes = folder(loaded), {folder(other) for other in policies if other.name == loaded.name}
         if own is None or len(namesakes) == 1:
             return loaded
+        quote = f"+{FORMULA}" if loaded.name != own.name and loaded.name.endswith(f"+{FORMULA}") else ""
         root = os.path.commonpath([own.parent.parent, *filter(None, namesakes)])
-        return replace(loaded, name=own.relative_to(root).as_posix())
+        return replace(loaded, name=own.relative_to(root).as_posix() + quote)
 
     return [renamed(loaded) for loaded in policies]
 
@@ -122,12 +134,6 @@ def _dispatch_of(policy: Policy, usual: Dispatch) -> Dispatch:
 
 def _quote_of(policy: Policy) -> QuoteFunction:
     return quote_on(policy.card if isinstance(policy, OnnxPolicy) else {})
-
-
-def quote_on(card: Mapping[str, Any]) -> QuoteFunction:
-    weights = card.get("quote_weights", {})
-    names = WEIGHT_NAMES if weights.keys() <= set(WEIGHT_NAMES) else ALL_WEIGHT_NAMES
-    return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in names))
 
 
 def _import(text: str) -> Any:

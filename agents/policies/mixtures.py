@@ -67,7 +67,7 @@ class LoadedPolicy:
 
     @property
     def has_learned_quote(self) -> bool:
-        return any(any(one.quote.weights) for one in (self, *self.overrides.values()))
+        return any(one.quote.kind.has_weights for one in (self, *self.overrides.values()))
 
     @property
     def uninstalled(self) -> list[Any]:

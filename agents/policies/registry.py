@@ -28,7 +28,8 @@ from wwwserve.market.action import (
 )
 from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, MarketConfig, check_price_levels
 from wwwserve.market.observation import NAMES_BY_VERSION
-from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
+from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
@@ -39,6 +40,8 @@ CLASS = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
 """A policy outside this project: package.module:Class."""
 _WITH_QUOTE = re.compile(rf"(.+)\+({CLASS.pattern})")
 """A policy with a user's quote function: specialist+package.module:function."""
+FORMULA = "formula"
+"""In place of that function: a trained policy without the weights of its quote, as in ppo_router+formula."""
 Controller = Literal["policy", "paper"]
 _DISPATCH_OF: dict[str, Dispatch] = {
     **{name: name for name in DISPATCHES},
@@ -90,7 +93,10 @@ class Named(NamedTuple):
 
 
 def split_quote(text: str) -> tuple[str, str | None]:
-    """Split POLICY+package.module:function into the policy and its quote function, if it has one."""
+    """Split POLICY+package.module:function or POLICY+formula into the policy and its quote, if it names one."""
+    policy, _, quote = text.rpartition("+")
+    if policy and quote == FORMULA and _existing_folder(text) is None:
+        return policy, quote
     match = _WITH_QUOTE.fullmatch(text)
     return (match[1], match[2]) if match else (text, None)
 
@@ -105,7 +111,16 @@ def find(text: str) -> Named:
 
     errors   PolicyError for a name that is not known
     """
-    text = split_quote(text)[0]
+    policy, quote = split_quote(text)
+    found = _find(policy)
+    if quote == FORMULA and found.folder is None:
+        raise PolicyError(
+            f"policies: +{FORMULA} must follow a trained policy, got {text}; write {policy}, which has no learned quote"
+        )
+    return found
+
+
+def _find(text: str) -> Named:
     _warn_if_ambiguous(HELD.sub("", text))
     if text in _BUILT_IN or TARGET.fullmatch(text):
         return Named(*_BUILT_IN[text.partition(":")[0]], None, None)
@@ -148,9 +163,22 @@ def folder_of(name: str) -> Path | None:
     name = split_quote(name)[0]
     if name in _BUILT_IN or _is_constant(name):
         return None
-    name = HELD.sub("", name)
+    return _existing_folder(HELD.sub("", name))
+
+
+def _existing_folder(name: str) -> Path | None:
     places = (Path(name), Path(FOLDER) / name, ROOT / name, ROOT / FOLDER / name)
     return next((folder for folder in places if folder.is_dir()), None)
+
+
+def suffix_of(name: str) -> str:
+    """Return what follows the folder in a trained policy's name: held levels, and a quote."""
+    return name.removeprefix(HELD.sub("", split_quote(name)[0]))
+
+
+def names_path(name: str) -> bool:
+    """Whether a policy's name begins with the path of its folder."""
+    return folder_of(name) == Path(name.removesuffix(suffix_of(name)))
 
 
 def member_folder(lineup: Path, index: int) -> Path:
@@ -173,8 +201,7 @@ def policy_of_provider(name: str, provider: int) -> str:
     members = members_of(folder) if folder else []
     if not members:
         return name
-    suffix = name.removeprefix(HELD.sub("", split_quote(name)[0]))
-    return f"{members[provider % len(members)].resolve()}{suffix}"
+    return f"{members[provider % len(members)].resolve()}{suffix_of(name)}"
 
 
 def policy_files(folder: Path) -> list[Path]:
@@ -277,11 +304,17 @@ def _check_steps(path: Path, card: Mapping[str, Any]) -> None:
             raise PolicyError(f"{path}: training.{stage} must be an integer >= 0, got {steps!r}; export the policy again")
 
 
+def quote_on(card: Mapping[str, Any]) -> QuoteFunction:
+    weights = card.get("quote_weights", {})
+    names = WEIGHT_NAMES if weights.keys() <= set(WEIGHT_NAMES) else ALL_WEIGHT_NAMES
+    return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in names))
+
+
 def has_quote_weights(name: str) -> bool:
     """Whether a name or path leads to a readable policy with a learned quote."""
     try:
         folder = folder_of(name)
-        return folder is not None and "quote_weights" in read_card(folder)
+        return folder is not None and not split_quote(name)[1] and quote_on(read_card(folder)).kind.has_weights
     except PolicyError:
         return False
 

@@ -20,6 +20,7 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.mixture import TrainingBatch, copies_of
 from wwwserve.market.observation import AT
+from wwwserve.market.quote_function import Kind
 
 NOBODY = -1
 
@@ -45,7 +46,7 @@ class League:
                 opponent.player.reset(market.scenario.decision_interval_s)
             elif hasattr(opponent.policy, "lacks_market"):
                 opponent.policy.lacks_market = False  # a user's own market has no quotes
-            if opponent.quote.function or any(opponent.quote.weights):
+            if opponent.quote.kind is not Kind.FORMULA:
                 warn_once(f"agents.league.pool: the quote function of {opponent.name} has no effect; opponents use the learner's")
         self.snapshots: list[nn.Module] = []
         self.own = torch.ones(market.networks, market.providers, dtype=torch.bool)  # providers that the learner controls

@@ -172,7 +172,7 @@ def score_quote(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: 
     """Play the evaluation's episodes again with the formula, and log and describe what a learned quote adds."""
     if result.policy is None or not stage_steps(read_card(result.policy))["quote_steps"]:
         return []
-    if not any(subject.quote.weights):
+    if not subject.quote.kind.has_weights:
         return ["Validation did not favour a learned quote, so the policy keeps the formula."]
     plain = replace(load_trained(result.policy, sample_seed=run.eval_first_seed), quote=QuoteFunction())
     welfare = result.evaluation.played[subject.name].metrics["welfare"]

@@ -10,8 +10,7 @@ import numpy as np
 
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.policies.lineup import playable
-from wwwserve.agents.policies.loading import quote_on
-from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, read_card, stage_steps
+from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, quote_on, read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training import curve, quote_search
 from wwwserve.agents.training.loop import QUOTE_SEARCH, Checkpoint, Trained, read_checkpoint, write_checkpoint
@@ -69,7 +68,7 @@ def learn_quote(
     episodes = int(np.clip(count, *_VALIDATION_EPISODES))
     candidates = {
         "the formula": QuoteFunction(),
-        **({"the first quote": start} if any(start.weights) else {}),
+        **({"the first quote": start} if start.kind.has_weights else {}),
         "the learned quote": quote,
     }
     steps = dict.fromkeys(candidates, _steps_of(state))

@@ -19,7 +19,7 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.games import FLEET, OPEN
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.market.quote_weights import WEIGHT_NAMES
+from wwwserve.market.quote_function import Kind
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.advice import Advice
@@ -142,7 +142,7 @@ class PolicyRecipe(Recipe):
 
         if self.agents.warm_start and (folder := folder_of(self.agents.warm_start)):
             check_markups(f"agents.warm_start: {folder.name}", read_card(folder), self.run.market)
-        if self.agents.warm_start and len(self.run.first_quote().weights) > len(WEIGHT_NAMES) and not self.agents.peer_weight:
+        if self.agents.warm_start and self.run.first_quote().kind is Kind.BY_TIER and not self.agents.peer_weight:
             risk = "selfish PPO under its learned quote may raise prices and lose welfare"
             warn_once(f"agents.warm_start: {risk}; to learn the levels under the formula, set quote_search.start=always_on")
         announce_compilation()

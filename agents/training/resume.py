@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 from hydra.core.config_store import ConfigStore
 
-from wwwserve.agents.policies.registry import folder_of
+from wwwserve.agents.policies.registry import folder_of, suffix_of
 from wwwserve.agents.training.run_state import SEE_CONFIG
 from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
@@ -104,7 +104,7 @@ def with_stored_settings(
     if start and "agents" not in named and (folder / WARM_START_COPY).exists() and folder_of(str(start)) is None:
         warn_once(f"agents.warm_start: {start} does not exist; using the copy of the run's warm start in {folder}")
         lines = [line for line in lines if key_of(line) != "agents.warm_start"]
-        lines.append(f"agents.warm_start={quoted(str(folder / WARM_START_COPY))}")
+        lines.append(f"agents.warm_start={quoted(str(folder / WARM_START_COPY) + suffix_of(str(start)))}")
         named.add("agents.warm_start")
     return _with_differences(kind, folder, stored, lines, named)
 
@@ -125,7 +125,7 @@ def _with_differences(kind: type[Any], folder: Path, stored: Mapping[str, Any], 
 def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection[str] = ()) -> dict[str, Any]:
     """Return the stored values of the run in `folder` that differ in `settings`, by dotted key."""
     stored = _stored_settings(folder) if (folder / "config.yaml").exists() else {}
-    if any(str(one.get("agents", {}).get("warm_start")).endswith(WARM_START_COPY) for one in (stored, settings)):
+    if any(WARM_START_COPY in Path(str(one.get("agents", {}).get("warm_start"))).name for one in (stored, settings)):
         skip = {*skip, "agents.warm_start"}
     return dict(_differences(stored, as_stored_in(folder, settings), {"resume", *skip}))
 

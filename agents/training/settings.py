@@ -80,7 +80,7 @@ class Learner:
 
     def _resolve_warm_start(self, name: str) -> None:
         """Replace a run's folder by the policy in it, and empty `hidden` by that policy's sizes."""
-        from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
+        from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card, suffix_of
 
         folder = folder_of(name)
         if folder is None:
@@ -92,7 +92,7 @@ class Learner:
                 way_out = f"name one of {', '.join(map(str, inside))}" if inside else f"finish it with resume={name}"
                 raise ValueError(f"warm_start is {name}, a run with {len(inside)} exported policies; {way_out}")
             folder = inside[0]
-            object.__setattr__(self, "warm_start", str(folder))
+            object.__setattr__(self, "warm_start", f"{folder}{suffix_of(name)}")
         if not self.hidden:
             sizes = ((read_card(folder).get("config") or {}).get("agents") or {}).get("hidden")
             if sizes is None:  # another trainer exported it

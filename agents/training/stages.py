@@ -10,7 +10,7 @@ import yaml
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.policies.policy import load, load_trained
-from wwwserve.agents.policies.registry import policy_files
+from wwwserve.agents.policies.registry import policy_files, suffix_of
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.outputs import play_verdict, publish, report, report_scores, score_quote
@@ -113,6 +113,6 @@ def _evaluate_baseline(run: RunConfig, folder: Path, tracker: Tracker) -> Result
 
 def _keep_warm_start(settings: Learner, folder: Path) -> None:
     """Copy a policy that was given by its path: a resumed run still needs its quote function."""
-    policy = settings.warm_start
+    policy = settings.warm_start and settings.warm_start.removesuffix(suffix_of(settings.warm_start))
     for file in policy_files(Path(policy)) if policy else ():
         write_whole(folder / WARM_START_COPY / file.relative_to(str(policy)), file.read_bytes())

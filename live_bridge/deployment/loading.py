@@ -13,7 +13,7 @@ from live_bridge.scheduler.policy_runner import load_policy
 from live_bridge.scheduler.user_quote import import_payment_rule
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
-from wwwserve.market.quote_function import UserQuote
+from wwwserve.market.quote_function import Kind, UserQuote
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Deployment:
         match getattr(self.policy.policy, "card", None):
             case {"config": {"env": {"front_door": dict()}}}:
                 return True
-        return self.role == "fleet" and not self.policy.quote.is_learned
+        return self.role == "fleet" and self.policy.quote.kind is not Kind.BY_TIER
 
     def has_policy_of(self, other: "Deployment") -> bool:
         return (self.policy_version, self.role) == (other.policy_version, other.role)

@@ -8,9 +8,11 @@ from live_bridge.config import ELASTIC_POLICY, CapacityOfClass, NodeSettings, ad
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.training_terms import Training, advice_in, training_in, training_of
 from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.policies.registry import FORMULA
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
+from wwwserve.market.quote_function import Kind
 
 
 def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketConfig) -> Iterator[str]:
@@ -34,7 +36,7 @@ def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketC
         )
     if difference := difference_from_training(policy, settings):
         yield difference
-    if policy.quote.function and not terms.quote_peers:
+    if policy.quote.kind is Kind.USER and not terms.quote_peers:
         yield (
             f"the quote function of {policy.name} is unused, since the market has no quotes; "
             "leave it out, or use a new data_dir and set market=quotes"
@@ -71,7 +73,7 @@ def _difference_from_advice(policy: LoadedPolicy, settings: NodeSettings) -> str
 
 def _training_to_match(name: str, training: Training | None, settings: NodeSettings, terms: MarketConfig) -> Training | None:
     """One operator's machines are exempt: a policy runs their fleet in any market, and routes in a pool as it does for credit."""
-    runs_fleet = settings.capacity.miss_worth_s or name == ELASTIC_POLICY
+    runs_fleet = settings.capacity.miss_worth_s or name.removesuffix(f"+{FORMULA}") == ELASTIC_POLICY
     if training is None or (runs_fleet if training.is_elastic else is_pool(terms) or terms.payment):
         return None
     return training

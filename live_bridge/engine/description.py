@@ -12,7 +12,7 @@ from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
 from live_bridge.private_files import write_private
 from live_bridge.stored_settings import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
-from wwwserve.agents.policies.registry import folder_of
+from wwwserve.agents.policies.registry import names_path
 from wwwserve.conf import YAML
 from wwwserve.conf.roofline import absolute, is_description
 from wwwserve.reserve_model import NAMED_RESERVES
@@ -78,6 +78,6 @@ def _changed(values: Mapping[str, Any], usual: Mapping[str, Any]) -> dict[str, A
         elif value != usual[key]:
             is_path = key in _PATHS or (key in {"profile", "market"} and value.lower().endswith(YAML))
             is_path = is_path or (key == "reserve" and value not in NAMED_RESERVES)
-            is_path = is_path or (key == "policy" and folder_of(value) == Path(value))
+            is_path = is_path or (key == "policy" and names_path(value))
             changed[key] = str(Path(value).absolute()) if is_path else value
     return changed

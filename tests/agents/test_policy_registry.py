@@ -11,10 +11,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from live_bridge.training_terms import training_of
 from wwwserve.agents.policies import registry as policy_registry
-from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, load
+from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, load, with_distinct_names
 from wwwserve.agents.policies.registry import FOLDER, ROOT, PolicyError, find, folder_of
 from wwwserve.agents.training.settings import LeagueSettings
+from wwwserve.market.quote_function import Kind
 
 LOADS = """
 import sys
@@ -159,3 +161,42 @@ def test_a_name_that_only_begins_with_constant_is_a_folder_or_a_class(tmp_path: 
     Path("constant_lr/mine").mkdir(parents=True)
     assert find("constant_lr/mine").folder == Path("constant_lr/mine")
     assert find("constants:Mine") == find("rules:Mine")
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("always_on", Kind.FORMULA),
+        ("ppo_general", Kind.SHARED),
+        ("ppo_router", Kind.BY_TIER),
+        ("ppo_router+formula", Kind.FORMULA),
+        ("ppo_router+examples.own_quote:quote", Kind.USER),
+    ],
+)
+def test_a_name_decides_the_kind_of_quote(name: str, kind: Kind) -> None:
+    assert load(name).quote.kind is kind
+    assert policy_registry.has_quote_weights(name) == kind.has_weights
+
+
+@pytest.mark.parametrize(
+    "name", ["ppo_router", "ppo_router:x-x-4", str(ROOT / FOLDER / "ppo_router")], ids=["name", "held", "path"]
+)
+def test_the_formula_replaces_only_the_quote_and_the_name(name: str) -> None:
+    plain = load(f"{name}+formula")
+    assert plain.name == f"{load(name).name}+formula"
+    assert not plain.uninstalled
+    assert find(f"{name}+formula") == find(name)
+    assert training_of(f"{name}+formula") == training_of(name)
+
+
+def test_namesakes_keep_the_suffix_and_a_folder_of_that_name_keeps_its_quote(tmp_path: Path) -> None:
+    for folder in "a/mine", "b/mine", "old+formula":
+        shutil.copytree(ROOT / FOLDER / "ppo_router", tmp_path / folder)
+    names = ["a/mine", "b/mine", "a/mine+formula", "b/mine+formula"]
+    assert [one.name for one in with_distinct_names([load(tmp_path / name) for name in names])] == names
+    assert load(tmp_path / "old+formula").quote.kind is Kind.BY_TIER
+
+
+def test_the_formula_follows_only_a_trained_policy() -> None:
+    with pytest.raises(PolicyError, match="write local_only"):
+        load("local_only+formula")

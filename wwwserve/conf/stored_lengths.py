@@ -174,6 +174,7 @@ def _stores(settings: dict[str, Any], resumed: Path | None, log: str) -> Iterato
         policies = settings.get("policies") or _entry(settings, "agents", "warm_start") or []
         for policy in policies if isinstance(policies, list) else [policies]:
             yield Path(str(policy), "card.yaml")
+            yield Path(str(policy).removesuffix("+formula"), "card.yaml")
 
 
 def _exists(log: str) -> bool:

@@ -6,6 +6,7 @@ import re
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import StrEnum, auto
 from typing import Any, NamedTuple
 
 from wwwserve.market.payment import Sale
@@ -42,6 +43,17 @@ class QuoteError(ValueError):
     """A user's function has failed; the text begins with its file and line."""
 
 
+class Kind(StrEnum):
+    FORMULA = auto()
+    SHARED = auto()  # learned weights for all tiers together, which apply among any peers
+    BY_TIER = auto()  # also weights for each tier; the formula stands in unless all parties to a request have such a quote
+    USER = auto()
+
+    @property
+    def has_weights(self) -> bool:
+        return self in (Kind.SHARED, Kind.BY_TIER)
+
+
 @dataclass(frozen=True)
 class QuoteFunction:
     """How a provider prices requests."""
@@ -50,8 +62,16 @@ class QuoteFunction:
     function: UserQuote | None = None  # replaces the built-in function
 
     @property
+    def kind(self) -> Kind:
+        if self.function:
+            return Kind.USER
+        if self.is_learned:
+            return Kind.BY_TIER
+        return Kind.SHARED if any(self.weights) else Kind.FORMULA
+
+    @property
     def is_learned(self) -> bool:
-        """Whether it has weights by service tier, which the open market's search gives it."""
+        """The rules' flag `Quoter.is_learned`: it has weights by tier. Other callers ask for `kind`."""
         return len(self.weights) > len(WEIGHT_NAMES)
 
     @property
