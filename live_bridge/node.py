@@ -20,13 +20,14 @@ from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, engine_profile
+from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.engine.fleet import EngineManager
+from live_bridge.engine.limits import scheduler_config
 from live_bridge.engine.periodic import PeriodicTasks, Round, cancel_all, every, start_rounds
 from live_bridge.errors import UserError
 from live_bridge.former_names import restore_former_names
@@ -48,14 +49,13 @@ from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteF
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
-from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
 from live_bridge.storage import Storage
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
 from live_bridge.trade.rate_follower import RateFollower
 from wwwserve.conf import ConfigError
-from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.answer_lengths import SURVEY_S
 from wwwserve.market.rng import derive_key
 
@@ -170,18 +170,10 @@ class Node:
         key = derive_key(secrets.randbits(63), 0)
         self._seed = key & 0x7FFF_FFFF
         self._initial = self._deployment = load_deployment(settings, self._seed)
-        config = SchedulerConfig(
-            me=self.identity.id,
-            terms=self._deployment.terms,
-            profile=engine_profile(settings.per_engine()[0].engine),
-            slo_s=tuple(getattr(settings.slo_s, tier) or 0.0 for tier in TIER_NAMES),
-            ttft_s=tuple(getattr(settings.ttft_s, tier) or 0.0 for tier in TIER_NAMES),
-            tpot_s=tuple(getattr(settings.tpot_s, tier) or 0.0 for tier in TIER_NAMES),
-            key=key,
-            incarnation=factory.next_incarnation(self._data_dir, time.time()),
-            max_waiting=settings.limits.max_waiting,
+        incarnation = factory.next_incarnation(self._data_dir, time.time())
+        scheduler = Scheduler(
+            scheduler_config(settings, self._deployment.terms, me=self.identity.id, key=key, incarnation=incarnation)
         )
-        scheduler = Scheduler(config)
         policy_runner = self.policy_runner = PolicyRunner(self._deployment.policy, settings.decision_interval_s, self._seed)
         self._cleanup.callback(policy_runner.close)
 

@@ -18,6 +18,7 @@ from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.reserve_model import FALLBACK, LEARNED
+from wwwserve.served_limits import served_limits
 
 Array = NDArray[np.float64]
 COLUMNS = ["policy", "reserve", "attainment", "gpu_cost", "welfare", "gain", "gain_error"]
@@ -71,8 +72,8 @@ def play_served(
     simulation: Simulation, deployment: Deployment, episodes: int, seed: int, *, among: Deployment | None = None
 ) -> ServedResult:
     """Play a deployment on all providers, or only on the first `among` others that have a learned reserve."""
-    limits = replace(simulation.env.limits, target_attainment=target_of(simulation), reserve=(among or deployment).reserve)
-    limits = replace(limits, make_or_buy=limits.make_or_buy is not False)
+    limits = simulation.env.limits
+    limits = replace(limits, **served_limits(vars(limits)) | {"reserve": (among or deployment).reserve})
     if deployment.reserve:
         simulation = Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)

@@ -1,12 +1,28 @@
-"""Derives the scheduler's limits from a node's settings."""
+"""Derives the scheduler's configuration and limits from a node's settings."""
 
-from live_bridge.config import NodeSettings
+from live_bridge.config import NodeSettings, engine_profile
 from live_bridge.scheduler.events import LimitsConfigured
+from live_bridge.scheduler.requests import SchedulerConfig
 from wwwserve.agents.policies.registry import never_forwards
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
 from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.market.market_config import MarketConfig
 from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM
+
+
+def scheduler_config(settings: NodeSettings, terms: MarketConfig, *, me: str, key: int, incarnation: int) -> SchedulerConfig:
+    return SchedulerConfig(
+        me=me,
+        terms=terms,
+        profile=engine_profile(settings.per_engine()[0].engine),
+        slo_s=tuple(getattr(settings.slo_s, tier) or 0.0 for tier in TIER_NAMES),
+        ttft_s=tuple(getattr(settings.ttft_s, tier) or 0.0 for tier in TIER_NAMES),
+        tpot_s=tuple(getattr(settings.tpot_s, tier) or 0.0 for tier in TIER_NAMES),
+        key=key,
+        incarnation=incarnation,
+        max_waiting=settings.limits.max_waiting,
+    )
 
 
 def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> LimitsConfigured:

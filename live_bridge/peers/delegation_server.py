@@ -95,7 +95,7 @@ class _Lengths:
 _FLAGS = "needs_peer", "is_overflow", "wants_learned_quote", "doubts_forecast"
 """The origin's engines cannot execute the work; they can, but too late; all its bidders have a learned quote; it does not know
 yet how long its answers are."""
-_DOUBT_S = 30.0
+DOUBT_S = 30.0
 """Market seconds for which paid work with such a forecast holds the engines."""
 
 
@@ -420,7 +420,7 @@ class DelegationServer:
         offer, hold_id = sale.offer, sale.hold_id
         job.engines = self.engines_for(offer)
         if _has_flag(offer, "doubts_forecast"):
-            self._runner.dispatch(DemandUnknown(job.engines, _DOUBT_S))
+            self._runner.dispatch(DemandUnknown(job.engines, DOUBT_S))
         job.cached_tokens = self._runner.view.cached_tokens(offer.id, offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])

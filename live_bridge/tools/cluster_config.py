@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from live_bridge.config import EngineSettings, defaults, is_pool, load_profile, load_terms
+from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms, node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
@@ -25,7 +25,7 @@ from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.scenario import Episode, ProviderSpec, simulate
 from live_bridge.training_terms import Training, advice_in, training_of
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, policy_of_provider, read_card, sets_prices
-from wwwserve.conf import ConfigError, load, parse_value, validate, with_value
+from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.paths import resolve_paths
@@ -33,10 +33,10 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.games import game_of
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import NO_LIMITS
-from wwwserve.reserve_model import FORMULA, LEARNED
+from wwwserve.reserve_model import FORMULA
+from wwwserve.served_limits import served_limits
 
 FAKE_TIME_SCALE = 20.0
 """Default market seconds per wall-clock second with fake engines."""
@@ -102,6 +102,9 @@ class ClusterConfig(NamedTuple):
                 file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
                 words.append(f"{group}={file}")
             return simulate(words, compiled=self.is_elastic and bool(policies), streams=self.streams)
+
+
+FAKE_CLUSTER = ClusterConfig("fake", time_scale=1.0, nodes=None, urls=(), launch_model=None, overrides={}, scenario=())
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -296,15 +299,13 @@ def _limits_of_serve(env: dict[str, Any], given: dict[str, str], policies: Seque
     is_reserve_set = any(key in limits or f"env.limits.{key}" in given for key in ("reserve", "headroom"))
     if not is_reserve_set and (advised := _advised_reserve(policies)):
         limits["reserve"] = advised
-    has_own_limits = (env.get("limits") or {}).get("target_attainment")
-    if not (has_own_limits or "headroom" in limits or "env.limits.headroom" in given):
-        limits.setdefault("reserve", LEARNED)
-    if (env.get("limits") or {}).get("make_or_buy") is None:
-        limits.setdefault("make_or_buy", "true")
-    if "target_attainment" in limits:
+    has_target = "target_attainment" in limits
+    has_headroom = "headroom" in limits or "env.limits.headroom" in given  # of the formula
+    for key, value in served_limits(env.get("limits") or {}).items():
+        if not (key == "reserve" and has_headroom):
+            limits.setdefault(key, str(value).lower())
+    if has_target:
         limits.setdefault("min_running", "1")
-    elif not has_own_limits:
-        limits["target_attainment"] = str(TARGET_ATTAINMENT)
     return [f"env.limits.{key}={value}" for key, value in limits.items() if f"env.limits.{key}" not in given]
 
 
@@ -380,55 +381,64 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
 
     folder   receives a subfolder per node, and terms.yaml
     """
-    folder.mkdir(parents=True, exist_ok=True)
-    terms = folder / "terms.yaml"
-    terms.write_text(yaml.safe_dump(episode.terms, sort_keys=False), encoding="utf-8")
-    count = len(episode.places)
-    ports = reserve_ports(count)
+    ports = reserve_ports(len(episode.places))
     out = []
     for i, spec in enumerate(episode.places):
         node_folder = folder / f"node-{i}"
-        model = getattr(spec, "model", None)
-        profile = node_folder / "profile" / f"{model or Path(spec.profile_name).stem}.yaml"  # its name is the fake engine's model
-        profile.parent.mkdir(parents=True, exist_ok=True)
-        profile.write_text(yaml.safe_dump(spec.profile, sort_keys=False), encoding="utf-8")
-        engine = engine_of(stage, i) | {"profile": str(profile)}
-        if engine["kind"] == "paced":
-            engine.setdefault("paced_slowdown", getattr(spec, "slowdown", 1.0))
-        if model and engine["kind"] != "fake":
-            engine["aliases"] = [model]
-        values: dict[str, Any] = {
-            "join": [] if i == 0 else [f"http://127.0.0.1:{ports[0]}"],
-            "network": f"{episode.scenario}-{ports[0]}",
-            "market": str(terms),
-            "policy": policy_of_provider(str(Path(policy).resolve()) if folder_of(policy) == Path(policy) else policy, i),
-            "slo_s": {tier: slo_s or None for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True)},
-            "service_tier": next(tier for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True) if slo_s),
-            "decision_interval_s": episode.decision_interval_s,
-            "tick_s": episode.tick_s,
-            "time_scale": stage.time_scale,
-            "engine": {"first_byte_timeout_s": episode.horizon_s, "fake_seed": count * episode.seed + i} | engine,
-            # escrows last as long as in the simulator
-            "ledger": {"escrow_ttl_s": 2.0 * episode.horizon_s},
-            "limits": {"shutdown_grace_s": 2},
-        }
-        if episode.is_elastic:
-            values["ledger"]["credits_per_unit"] = max(load_terms(str(terms)).miss_price, 1e-9) / episode.reward.miss_cost
-            if not {"capacity.miss_worth_s", "capacity.target_attainment"} & stage.overrides.keys():
-                values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
-            release = engine.get("release", _release(engine)) if spec.releasable else "never"
-            values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"]} | values["engine"] | {"release": release}
-        for key, value in (_limits_of(spec, episode) | stage.overrides).items():
-            values = with_value(values, key, value)
-        if episode.has_unlimited_requests:  # peers refuse min_tokens without a limit
-            allowed = values.get("peers", {}).get("allowed_fields")
-            if isinstance(allowed, list) or (allowed is None and not is_pool(load_terms(str(terms)))):
-                values = with_value(values, "peers.allowed_fields", [*(allowed or ()), "min_tokens"])
+        network = {"join": [] if i == 0 else [f"http://127.0.0.1:{ports[0]}"], "network": f"{episode.scenario}-{ports[0]}"}
+        values = network | _config_of(i, episode, policy, folder, stage)
         if history := getattr(spec, "history", None):
             (node_folder / "data").mkdir(mode=0o700, exist_ok=True)
             save_histories(node_folder / "data", {_settings_of(values["engine"]).label: history})
         out.append(node(f"node-{i}", node_folder, ports[i], values, BESIDE if stage.launch_model else {}))
     return out
+
+
+def settings_of(provider: int, episode: Episode, policy: str, folder: Path, stage: ClusterConfig = FAKE_CLUSTER) -> NodeSettings:
+    """Return what the node of a simulated provider runs with. `folder` receives the files that its settings name."""
+    return node_settings(None, dict(flatten(_config_of(provider, episode, policy, folder, stage))) | {"data_dir": str(folder)})
+
+
+def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: ClusterConfig) -> dict[str, Any]:
+    spec = episode.places[i]
+    model = getattr(spec, "model", None)
+    # the name of the profile is the fake engine's model
+    profile = folder / f"node-{i}" / "profile" / f"{model or Path(spec.profile_name).stem}.yaml"
+    profile.parent.mkdir(parents=True, exist_ok=True)
+    profile.write_text(yaml.safe_dump(spec.profile, sort_keys=False), encoding="utf-8")
+    terms = folder / "terms.yaml"
+    terms.write_text(yaml.safe_dump(episode.terms, sort_keys=False), encoding="utf-8")
+    engine = engine_of(stage, i) | {"profile": str(profile)}
+    if engine["kind"] == "paced":
+        engine.setdefault("paced_slowdown", getattr(spec, "slowdown", 1.0))
+    if model and engine["kind"] != "fake":
+        engine["aliases"] = [model]
+    values: dict[str, Any] = {
+        "market": str(terms),
+        "policy": policy_of_provider(str(Path(policy).resolve()) if folder_of(policy) == Path(policy) else policy, i),
+        "slo_s": {tier: slo_s or None for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True)},
+        "service_tier": next(tier for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True) if slo_s),
+        "decision_interval_s": episode.decision_interval_s,
+        "tick_s": episode.tick_s,
+        "time_scale": stage.time_scale,
+        "engine": {"first_byte_timeout_s": episode.horizon_s, "fake_seed": len(episode.places) * episode.seed + i} | engine,
+        # escrows last as long as in the simulator
+        "ledger": {"escrow_ttl_s": 2.0 * episode.horizon_s},
+        "limits": {"shutdown_grace_s": 2},
+    }
+    if episode.is_elastic:
+        values["ledger"]["credits_per_unit"] = max(load_terms(str(terms)).miss_price, 1e-9) / episode.reward.miss_cost
+        if not {"capacity.miss_worth_s", "capacity.target_attainment"} & stage.overrides.keys():
+            values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
+        release = engine.get("release", _release(engine)) if spec.releasable else "never"
+        values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"]} | values["engine"] | {"release": release}
+    for key, value in (_limits_of(spec, episode) | stage.overrides).items():
+        values = with_value(values, key, value)
+    if episode.has_unlimited_requests:  # peers refuse min_tokens without a limit
+        allowed = values.get("peers", {}).get("allowed_fields")
+        if isinstance(allowed, list) or (allowed is None and not is_pool(load_terms(str(terms)))):
+            values = with_value(values, "peers.allowed_fields", [*(allowed or ()), "min_tokens"])
+    return values
 
 
 def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:

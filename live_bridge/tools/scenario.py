@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
+from itertools import repeat
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -129,13 +130,15 @@ class NamedProviderSpec(ProviderSpec):
     model: str | None = None  # that it serves
     named_model: str | None = None  # that its users' requests name
     slowdown: float = 1.0  # true time of a step over that of its profile
+    delay_s: list[float] | None = None  # one way, to each provider
     history: dict[str, Any] | None = None  # with which its learned reserve begins
     limits: dict[str, Any]  # those of the scenario that are in force; under admission control also ttft_s.TIER and tpot_s.TIER
 
 
-def _provider(values: Mapping[str, Any]) -> ProviderSpec:
+def _provider(values: Mapping[str, Any], delay_s: list[float] | None = None) -> ProviderSpec:
     spec = NamedProviderSpec(**{name: values[name] for name in ProviderSpec._fields if name in values})
     spec.limits = values.get("limits", {})
+    spec.delay_s = delay_s
     spec.history = values.get("history")
     spec.slowdown = values.get("slowdown", 1.0)
     if values.get("named_model"):
@@ -265,7 +268,7 @@ def load(file: Path, *, streams: bool = True) -> Episode:
             name: content[name]
             for name in ("scenario", "seed", "horizon_s", "arrivals_until_s", "decision_interval_s", "tick_s", "terms")
         },
-        places=[_provider(values) for values in content["providers"]],
+        places=[*map(_provider, content["providers"], content.get("delay_s") or repeat(None))],
         demand=demand,
         source=content["source"],
         reward=_reward(content.get("reward", {})),

@@ -18,6 +18,6 @@ def test_default_nodes_keep_most_of_what_the_simulator_promises(settings):
     config = cluster_config.read(parser.parse_args(["--seed=0", *settings]), ["ppo_provider"])
     episode = config.simulate(["ppo_provider"], replays=5)
     simulated = [numbers(run, episode) for run in episode.played["ppo_provider"]]
-    attainment, cost = VirtualMarket(episode, "ppo_provider").play()
-    assert attainment == pytest.approx(np.mean([run["slo_attainment"] for run in simulated]), abs=0.03)
-    assert cost == pytest.approx(np.mean([run["gpu_cost"] for run in simulated]), abs=0.05)
+    scores = numbers(VirtualMarket(episode, "ppo_provider").play(), episode)
+    assert scores["slo_attainment"] == pytest.approx(np.mean([run["slo_attainment"] for run in simulated]), abs=0.03)
+    assert scores["gpu_cost"] == pytest.approx(np.mean([run["gpu_cost"] for run in simulated]), abs=0.05)

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, load_terms, node_settings
 from live_bridge.context import NodeContext
+from live_bridge.engine.limits import limits_for
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.observability.metrics import NodeMetrics
@@ -17,7 +18,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
-from live_bridge.scheduler.tables import OWN_MODEL, EngineLoadEstimate
+from live_bridge.scheduler.tables import OWN_MODEL
 from live_bridge.trade.books import Books
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.profile import EngineProfile
@@ -34,7 +35,13 @@ NEVER, SOMETIMES, ALWAYS = (4, 0, 2), (4, 2, 2), (4, 4, 2)
 SLO_S = 20.0, 0.0, 200.0
 """Objectives of `me`: its users ask for urgent and for patient work."""
 URGENT, PATIENT = 0, 2
-RESERVE_LIMITS = {"is_provider": True, "reserve_target": 0.99, "reserve_headroom": 1.1, "wakes_for_peers": True}
+PROVIDER = {"market": "open", "engine.release": "sleep"}
+UNLIMITED_PROVIDER = PROVIDER | {"capacity.miss_cost": 0.005}
+
+
+def limits(settings=None, **changes):
+    """Those of a node with these settings, by default a router, and then with some fields changed."""
+    return replace(limits_for(node_settings(None, settings or {})), **changes)
 
 
 def config(terms: MarketConfig = TERMS, profile: EngineProfile = PROFILE, **changes: Any) -> SchedulerConfig:
@@ -106,7 +113,7 @@ def engine_client_with(answer):
 class ReserveNode:
     def __init__(self):
         self.scheduler, self.now = scheduler(peers=("ann",), terms=load_terms("open")), 0.0
-        self.tell(on.LimitsConfigured(0, 0.0, 300.0, 6, False, 0.99, 1.2, **RESERVE_LIMITS, aligns_turns=True))
+        self.tell(limits(PROVIDER, min_attainment=0.0, reserve_headroom=1.1))
         self.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
 
     def tell(self, event):
@@ -123,35 +130,3 @@ class ReserveNode:
             for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), release):
                 self.tell(event)
         return not self.scheduler.node.withdrawn
-
-
-class SimulatedEngine(EngineLoadEstimate):
-    """Stands for an engine that tells all: the record is the engine."""
-
-    def __init__(self, record: Any, profile: Any) -> None:
-        self.record, self.profile, self.is_down = record, profile, False
-
-    def list_running(self) -> None:
-        """It knows."""
-
-    def ended(self, r: int) -> None:
-        """It knows."""
-
-    def progress(self, span_s: float, generated: dict[int, int]) -> None:
-        """It knows."""
-
-
-class EngineOfNode(SimulatedEngine):
-    def __init__(self, record, profile, node):
-        super().__init__(record, profile)
-        self._node = node
-
-    @property
-    def running(self):
-        return range(sum(self._node.tier_running))
-
-    def read(self, running, waiting, kv_usage):
-        """It knows."""
-
-    def set_down(self, is_down):
-        """It never is."""

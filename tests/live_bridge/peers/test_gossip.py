@@ -25,11 +25,11 @@ from live_bridge.peers.gossip import (
     record_receipt,
     shown,
 )
-from live_bridge.scheduler.events import EVENTS, BalancesUpdated, LimitsConfigured
+from live_bridge.scheduler.events import EVENTS, BalancesUpdated
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.peers.members import NETWORK, FakeWallet, Member, rounds
 from tests.live_bridge.real_nodes import JSON
-from tests.live_bridge.schedulers import CREDIT, STAKE
+from tests.live_bridge.schedulers import CREDIT, STAKE, UNLIMITED_PROVIDER, limits
 from tests.live_bridge.serving import serving
 from wwwserve.market import membership
 
@@ -427,7 +427,7 @@ async def test_a_node_that_greets_itself_does_not_talk_to_itself() -> None:
 @pytest.mark.parametrize(("is_dry_run", "published"), [(False, 1), (True, 0)])
 async def test_peers_learn_of_a_providers_release_unless_it_is_a_dry_run(is_dry_run, published) -> None:
     provider, peer = members(2)
-    provider.runner.dispatch(LimitsConfigured(0, 0.0, 0.0, 1, is_dry_run, is_provider=True))
+    provider.runner.dispatch(limits(UNLIMITED_PROVIDER, is_dry_run=is_dry_run))
     provider.runner.scheduler.node.withdrawn = 1
     await provider.round()
     await peer.round()

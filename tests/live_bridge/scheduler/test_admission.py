@@ -12,6 +12,7 @@ from live_bridge.config import load_profile, load_terms
 from live_bridge.engine.speed import COSTS
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from tests.live_bridge.schedulers import limits
 from wwwserve.market import capacity, engine_model, pacing
 from wwwserve.market.admission import OFF, REJECT, WAIT
 from wwwserve.market.jit import allocate_records
@@ -41,7 +42,7 @@ class Node:
         self.running, self.order, self.random = {}, itertools.count(), random.Random(0)
         self.busy = self.sampled = 0
         self.ttft_s, self.tpot_s = ttft_s, tpot_s
-        self.tell(on.LimitsConfigured(1, 0.8, 300.0, 6, False, admission=mode, needs_evidence=mode != OFF, ignores_outliers=True))
+        self.tell(limits(admission=mode, needs_evidence=mode != OFF))
         self.tell(on.PolicyDecided(4, 1, 4))
         self.tick()
 

@@ -13,7 +13,7 @@ from live_bridge.deployment.loading import load_deployment
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.replay import STATE, dump, load
-from tests.live_bridge.schedulers import PATIENT, PROFILE, URGENT, news, scheduler
+from tests.live_bridge.schedulers import PATIENT, PROFILE, URGENT, limits, news, scheduler
 from wwwserve.market.observation import AT
 from wwwserve.market.power import STATE_NAMES
 
@@ -28,7 +28,7 @@ class Node:
     def __init__(self, *profiles, models=None, costs=None, peers=(), min_running=1, max_starts=100, is_dry_run=False):
         self.scheduler, self.now, self.running, self.ended = scheduler(peers=peers, terms=TERMS, profile=profiles[0]), 60.0, {}, {}
         self.serial = 0
-        self.tell(on.LimitsConfigured(min_running, 0.8, 300.0, max_starts, is_dry_run))
+        self.tell(limits(min_running=min_running, max_starts_per_hour=max_starts, is_dry_run=is_dry_run))
         for index, profile in enumerate(profiles):
             if index:
                 self.tell(on.EngineAdded(index, asdict(profile)))
@@ -84,7 +84,7 @@ def test_a_refused_request_starts_a_released_replica():
 def test_a_request_that_arrives_again_counts_once_as_demand_and_as_an_outcome():
     def counts(retries):
         node = Node(PROFILE, PROFILE)
-        node.tell(on.LimitsConfigured(1, 0.8, 300.0, 100, False, target_attainment=0.9))
+        node.tell(limits(max_starts_per_hour=100, target_attainment=0.9))
         request = node.ask()
         for _ in range(retries):
             node.tell(on.RequestFinished(request, False, 0.0, arrives_again=True))
@@ -329,7 +329,7 @@ def test_no_engine_is_released_while_the_demand_is_unknown():
 
 def test_a_lasting_queue_inside_an_engine_starts_another_and_is_published_as_demand():
     node = Node(PROFILE, PROFILE)
-    node.tell(on.LimitsConfigured(1, 0.8, 300.0, 100, False, 0.99, 1.2))
+    node.tell(limits(max_starts_per_hour=100, target_attainment=0.99))
     node.wait(300.0)
     node.decide(KEEP, RELEASE)
     node.ask(12)

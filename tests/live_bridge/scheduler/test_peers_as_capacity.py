@@ -8,8 +8,7 @@ from live_bridge.config import load_terms
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy
 from live_bridge.scheduler.tables import NO_CAPACITY, OTHER_MODEL, OWN_MODEL
-from tests.live_bridge.schedulers import PATIENT, PROFILE, STAKE, news, scheduler
-from wwwserve.market.autoscaler.state import NO_LIMITS
+from tests.live_bridge.schedulers import PATIENT, PROFILE, STAKE, UNLIMITED_PROVIDER, limits, news, scheduler
 from wwwserve.market.market_config import OPEN_VERSION
 
 pytestmark = pytest.mark.parametrize("engines", [1, 3])
@@ -24,7 +23,7 @@ def peer(version=6, *, hosts=(1, 1, 1), model=OWN_MODEL, usage=0.1):
 class Node:
     def __init__(self, engines):
         self.scheduler, self.now = scheduler(peers=("ann",), terms=load_terms("open")), 0.0
-        self.tell(on.LimitsConfigured(**NO_LIMITS, is_dry_run=False, target_attainment=0.99, floor_headroom=1.2, is_provider=True))
+        self.tell(limits(UNLIMITED_PROVIDER, target_attainment=0.99))
         for index in range(engines):
             if index:
                 self.tell(on.EngineAdded(index, asdict(PROFILE)))

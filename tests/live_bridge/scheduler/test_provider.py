@@ -9,7 +9,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import doctor
 from live_bridge.training_terms import RewardWeights
-from tests.live_bridge.schedulers import PATIENT, URGENT, news, scheduler
+from tests.live_bridge.schedulers import PATIENT, UNLIMITED_PROVIDER, URGENT, limits, news, scheduler
 from wwwserve.conf import ConfigError, load
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, STATE_NAMES
@@ -23,7 +23,7 @@ class Provider:
     def __init__(self, market="elastic"):
         self.scheduler, self.now, self.version = scheduler(peers=("ann",), terms=load_terms(market)), 1000.0, 5
         self.node = self.scheduler.node
-        self.tell(on.LimitsConfigured(0, 0.0, 0.0, 1_000_000, is_dry_run=False, is_provider=True))
+        self.tell(limits(UNLIMITED_PROVIDER))
         self.tell(on.EngineConfigured(0, 0.1, True, 45.0, ["m"]))
 
     def tell(self, event):
@@ -88,7 +88,7 @@ def test_a_start_continues_while_its_requests_are_out_for_quotes():
 @pytest.mark.parametrize(("target", "accepted"), [(0.0, 4), (0.99, 1)])
 def test_a_node_with_a_target_sells_no_batch_that_would_make_its_users_late(target, accepted):
     node = scheduler(terms=load_terms("elastic"))
-    node.handle(on.LimitsConfigured(1, 0.0, 0.0, 6, is_dry_run=False, target_attainment=target, protects_users=target > 0.0), 0.0)
+    node.handle(limits(target_attainment=target, protects_users=target > 0.0), 0.0)
     node.handle(on.RequestArrived("own", URGENT, 100, 200), 0.0)
     node.handle(on.Tick(1.0, {}), 1.0)
     for number in range(4):
@@ -101,7 +101,7 @@ def test_a_node_with_a_target_sells_no_batch_that_would_make_its_users_late(targ
 )
 def test_a_provider_fills_its_engine_only_if_a_third_node_would_serve_its_users(peers, is_only_here, accepted):
     node = scheduler(terms=load_terms("open"), peers=peers)
-    node.handle(on.LimitsConfigured(0, 0.0, 0.0, 6, is_dry_run=False, is_provider=True, protects_users=True), 0.0)
+    node.handle(limits(UNLIMITED_PROVIDER, protects_users=True), 0.0)
     node.handle(on.RequestArrived("own", URGENT, 100, 200), 0.0)
     node.handle(on.RequestFinished("own", True, 1.0), 1.0)
     node.handle(on.Tick(1.0, {}), 1.0)
@@ -200,7 +200,7 @@ async def test_the_doctor_names_other_terms():
 )
 def test_a_seller_keeps_room_for_its_users_before_their_first_request_and_after_a_pause(own_tiers, has_had_users, is_full):
     node = scheduler(terms=load_terms("elastic"), slo_s=(100.0, 0.0, 200.0))
-    node.handle(on.LimitsConfigured(1, 0.0, 0.0, 6, is_dry_run=False, protects_users=True, own_tiers=own_tiers), 0.0)
+    node.handle(limits(protects_users=True, own_tiers=own_tiers), 0.0)
     if has_had_users:
         node.handle(on.RequestArrived("own", URGENT, 100, 1000), 0.0)
         node.handle(on.RequestFinished("own", True, 1.0, 1000), 1.0)

@@ -2,23 +2,28 @@
 
 import json
 import shutil
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 import yaml
 
 from live_bridge import cli
-from live_bridge.config import node_settings
+from live_bridge.config import default_miss_cost, node_settings
+from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import cluster_config, metric_diff, scenario
 from tests.live_bridge.tools.helpers import config_of
 from tests.live_bridge.tools.processes import ROOT
-from wwwserve.agents.evaluation import record_episode
+from wwwserve.agents.evaluation import record_episode, served
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import read_settings
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.scenario import OwnerLimits
 
 SHORT = ("--load", "0.2", "env.horizon_s=60")
 ENGINE = {"url": "http://127.0.0.1:1", "launch_command": ["sleep", "1"], "profile": "cpu_small", "kind": "vllm"}
@@ -60,17 +65,38 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
     assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
 
 
-@pytest.mark.parametrize("given", [{}, {"capacity.target_attainment": 0.9, "capacity.max_starts_per_hour": 2}], ids=str)
-def test_nodes_and_simulated_providers_of_the_open_market_have_the_limits_of_serve(tmp_path, given):
-    config = config_of(["ppo_provider"], *SHORT, *(f"node.{key}={value}" for key, value in given.items()))
+@pytest.mark.parametrize(
+    ("policy", "given", "reserve", "in_scenario"),
+    [
+        ("ppo_provider", {}, "learned", {}),
+        ("ppo_router", {"capacity.reserve": "fallback"}, "fallback", {}),
+        ("tuned_pricing_rule", {"capacity.make_or_buy": False}, "learned", {"target_attainment": 0.99, "make_or_buy": False}),
+        ("ppo_provider", {"capacity.headroom": 1.5}, "formula", {"target_attainment": 0.99, "headroom": 1.5}),
+        (
+            "ppo_provider",
+            {"capacity.target_attainment": 0.9, "capacity.max_starts_per_hour": 2},
+            "learned",
+            {"target_attainment": 0.9, "max_starts_per_hour": 2, "min_running": 1},
+        ),
+    ],
+)
+def test_serve_compare_and_play_served_get_the_same_limits(tmp_path, monkeypatch, policy, given, reserve, in_scenario):
+    serve = node_settings(None, {"market": "open", "policy": policy, "engine.kind": "fake", "engine.release": "sleep"} | given)
+    config = config_of([policy], *SHORT, *(f"node.{key}={value}" for key, value in given.items()))
+    setup = record_episode.prepare(read_settings(record_episode.Settings, config.scenario, "record_episode"))
     episode = config.simulate([])
-    node, *_ = nodes_of(config, episode, tmp_path)
-    served = node_settings(None, {"market": "open", "engine.kind": "fake", "engine.release": "sleep"} | given).capacity
-    for key in ("target_attainment", "min_attainment", "all_on_s", "max_starts_per_hour"):
-        assert getattr(node.capacity, key) == episode.places[0].limits[key] == getattr(served, key)
-    assert (node.capacity.reserve, node.capacity.headroom, episode.places[0].limits["reserve"]) == ("learned", None, "learned")
-    assert node.capacity.min_running == episode.places[0].limits["min_running"] == (1 if given else 0)
-    assert node.capacity.miss_cost == served.miss_cost and node.engine.learn_profile
+    for stage in config, cluster_config.FAKE_CLUSTER:  # the episode alone carries the limits too
+        node = cluster_config.settings_of(0, episode, policy, tmp_path, stage)
+        assert replace(limits_for(node), own_tiers=[]) == limits_for(serve), "a scenario also names its users' tiers"
+        assert node.capacity.reserve_name == serve.capacity.reserve_name == reserve
+        assert node.capacity.miss_cost == default_miss_cost(setup.terms) and node.engine.learn_profile
+
+    make_batch = Mock(side_effect=InterruptedError)
+    monkeypatch.setattr(served, "make_batch", make_batch)
+    simulation = Simulation(env=replace(setup.scenario, limits=OwnerLimits(**in_scenario)), market=setup.terms)
+    with pytest.raises(InterruptedError):
+        served.play_served(simulation, served.Deployment(policy, policy, reserve), episodes=1, seed=0)
+    assert make_batch.call_args.args[0].env.limits == setup.scenario.limits
 
 
 @pytest.mark.parametrize(
@@ -159,6 +185,8 @@ def test_rewards_and_costs_of_a_run_are_those_of_the_simulator(tmp_path, functio
         batch.step(policy.player.act(batch.observations[0], batch.masks[0])[None])
         rewards += batch.rewards[0] + batch.latency_penalties[0]
         unshaped += batch.unshaped_rewards.sum()
+    is_not_due = result.rows["arrival_s"] + result.rows["slo_s"] > episode.horizon_s
+    assert {*result.rows["status"][is_not_due]} >= {scenario.FINISHED, scenario.UNFINISHED}
     assert metric_diff.numbers(result, episode)["unshaped_welfare"] == pytest.approx(unshaped)
     assert metric_diff.rewards(result, episode) == pytest.approx(rewards)
     assert 0.0 < metric_diff.numbers(result, episode)["gpu_cost"] < 1.0

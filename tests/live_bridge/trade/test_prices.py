@@ -27,7 +27,7 @@ from live_bridge.trade.counts import Overcounts, TokenMeter
 from live_bridge.trade.seller import ASK_S, Seller
 from tests.live_bridge.ledger.helpers import person
 from tests.live_bridge.real_nodes import market_file
-from tests.live_bridge.schedulers import PATIENT, URGENT, memory_books, news, runner_of, scheduler
+from tests.live_bridge.schedulers import PATIENT, UNLIMITED_PROVIDER, URGENT, limits, memory_books, news, runner_of, scheduler
 from wwwserve.conf import ConfigError
 from wwwserve.market.payment import Rates
 
@@ -57,7 +57,7 @@ def a_meter(body=b"{}", client=None):
 
 def provider(terms=OPEN, cost_per_s=0.1):
     node = scheduler(terms=terms, peers=("ann", "ben"))
-    node.handle(on.LimitsConfigured(0, 0.0, 0.0, 1_000_000, is_dry_run=False, is_provider=True), 0.0)
+    node.handle(limits(UNLIMITED_PROVIDER), 0.0)
     node.handle(on.EngineConfigured(0, cost_per_s, True, 45.0, ["m"], market_cost_per_s=0.1), 0.0)
     return node
 

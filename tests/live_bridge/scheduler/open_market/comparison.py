@@ -8,13 +8,15 @@ import pytest
 
 import wwwserve
 from live_bridge.config import node_settings
+from live_bridge.scheduler.events import PolicyDecided
 from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, wrap
-from tests.live_bridge.scheduler.open_market.nodes import Network
+from tests.live_bridge.scheduler.open_market.twin import Twin
+from tests.live_bridge.scheduler.twins import logged_requests, network_like
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.sim import transport
-from wwwserve.market import engine_model, power, quotes
+from wwwserve.market import power, quotes
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.provider import RELEASED
 
@@ -54,8 +56,9 @@ def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=F
         for difference in differences:
             if difference.remove:
                 difference.remove(patch)
-        network = Network(batch, settings, shipped.quote)
-        _give_engines_true_lengths(patch, network)
+        network, history = network_like(batch), defaultdict(list)
+        for one in settings:
+            Twin(network, batch, one, shipped.quote, history)
         expected = _record_simulator(patch, batch.world)
         for _ in range(steps):
             actions = shipped.policy.act(batch.observations[0], batch.masks[0])
@@ -63,10 +66,10 @@ def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=F
                 actions[1:] = within_mask(np.tile((4, 1, 4, 4), (3, 1)), batch.masks[0, 1:])
             batch.step(actions[None])
             expected.update(observations=batch.observations[0], masks=batch.masks[0])
-            network.step(actions, batch.world.log[len(network.requests) : batch.world.net[0].logged])
+            _repeat_step(network, batch, actions)
             for kind in COMPARED:
                 counts[kind] += len(expected[kind])
-                _check(f"{kind} differ by {network.now:g} s", network.history.pop(kind, []), expected.pop(kind))
+                _check(f"{kind} differ by {network.now:g} s", history.pop(kind, []), expected.pop(kind))
     counts["forced to run"] = sum(node.state.must_make for node in network.nodes)
     counts["deferred"] = sum(node.state.set_backs for node in network.nodes)
     counts["learned reserves"] = sum(node.state.is_learned for node in network.nodes)
@@ -95,19 +98,22 @@ def _settings(overrides, *, is_releasable):
     return node_settings(None, {"market": "open", "engine.release": "sleep" if is_releasable else None} | overrides)
 
 
-def _give_engines_true_lengths(patch, network):
-    """A scheduler knows only the forecast."""
-    owners = {id(node.world.engine[0]): node for node in network.nodes}
-
-    @wrap(patch, engine_model, "enqueue")
-    def enqueue(original, engine, requests, slot, now):
-        if node := owners.get(id(engine)):
-            requests[slot].output_tokens = network.requests[node.request_in(slot)].output_tokens
-        original(engine, requests, slot, now)
+def _repeat_step(network, batch, actions):
+    for spec in logged_requests(batch, len(network.requests)):
+        network.submit(spec)
+    for node, (accept, forward, commit, price) in zip(network.nodes, actions.tolist(), strict=True):
+        node.tell(PolicyDecided(accept, forward, commit, price=price))
+    for _ in range(int(batch.scenario.decision_interval_s)):
+        network.run_until(network.now + 1.0)
+        for node in network.nodes:
+            node.tick(1.0)
+            node.end_starts()
+    for node in network.nodes:
+        node.end_step()
 
 
 def _record_simulator(patch, simulated):
-    """Return the counterpart of `Network.history`."""
+    """Return the counterpart of the twins' history."""
     history = defaultdict(list)
     indices = {id(node): index for index, node in enumerate(simulated.node)}
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from live_bridge.scheduler import autoscaler
-from tests.live_bridge.scheduler.open_market import nodes
+from tests.live_bridge.scheduler.open_market import twin
 from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import events, membership, step, transport
 from wwwserve.envs.sim.front_door import fleet_of
@@ -131,13 +131,13 @@ def count_income_when_sent(patch):
 
 
 def reject_nothing(patch):
-    @wrap(patch, nodes, "config_for")
-    def config_for(original, *args, **kwargs):
+    @wrap(patch, twin, "scheduler_config")
+    def scheduler_config(original, *args, **kwargs):
         return original(*args, **kwargs)._replace(max_waiting=None)
 
 
 def trust_the_estimate(patch):
-    @wrap(patch, nodes, "limits_for")
+    @wrap(patch, twin, "limits_for")
     def limits_for(original, settings):
         return replace(original(settings), needs_evidence=False)
 
@@ -150,7 +150,7 @@ class Difference(NamedTuple):
     name: str
     simulator: str
     node: str
-    remove: Callable | None = None  # None: it lies outside the scheduler, and nodes.py gives both sides the simulator's way
+    remove: Callable | None = None  # None: it lies outside the scheduler, and the harness gives both sides the simulator's way
 
 
 DIFFERENCES = (

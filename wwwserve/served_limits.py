@@ -1,0 +1,17 @@
+"""The limits under which the simulator predicts `live_bridge serve`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.reserve_model import LEARNED
+
+
+def served_limits(own: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the defaults of a node that a scenario's `limits` leave open. One with its own target keeps its reserve."""
+    limits = {"reserve": LEARNED, "make_or_buy": True, "target_attainment": TARGET_ATTAINMENT}
+    if own.get("target_attainment"):
+        del limits["reserve"], limits["target_attainment"]
+    if own.get("make_or_buy") is not None:
+        del limits["make_or_buy"]
+    return limits
