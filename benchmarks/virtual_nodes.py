@@ -13,7 +13,9 @@ import resource
 import sys
 import tempfile
 import time
-from functools import partial
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial, partialmethod
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -22,12 +24,14 @@ from benchmarks.virtual_loop import ThreadlessLoop
 
 if TYPE_CHECKING:
     from live_bridge.tools.cluster_config import ClusterConfig
+    from live_bridge.tools.local_cluster import NodeProcess
+    from live_bridge.tools.replay import Nodes
     from live_bridge.tools.scenario import Episode, RunResult
 
 
 class Run(NamedTuple):
     result: "RunResult"
-    cpu_s: float  # of nodes, engines and clients without signatures, from the first request to the horizon
+    cpu_s: float  # of nodes, engines and clients without signatures, once the nodes have started
 
 
 def play(config: "ClusterConfig", episode: "Episode", policy: str, *, streams: bool = False) -> Run:
@@ -54,34 +58,30 @@ def _patch(loop: _Loop) -> None:
     virtual_patches.patch(loop.read_clock, lambda: 1.8e9 + loop.read_clock())
 
     from live_bridge import identity
+    from live_bridge.engine.fake import server
     from live_bridge.observability.status import NodeStatus
+    from live_bridge.scheduler.event_log import EventLog
     from live_bridge.tools import load_generator
 
     load_generator.PROBE_S = 1.0
+    server.FakeEngineServer.__init__ = partialmethod(server.FakeEngineServer.__init__, stream_interval=16)
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
+    EventLog.write = lambda *_: None
     vars(identity).update(  # nobody forges a signature here
         crypto_sign=lambda message, secret: hashlib.blake2b(message, key=secret).digest(), crypto_sign_open=lambda *_: b""
     )
 
 
-async def _play(
-    config: "ClusterConfig", episode: "Episode", policy: str, folder: Path, *, ordinary: bool = False, streams: bool = False
-) -> Run:
-    """Unless clients are `ordinary`, they send `load_generator.body_of`, which a study may replace."""
-    from live_bridge.clock import Clock
+@asynccontextmanager
+async def in_virtual_time(members: Sequence["NodeProcess"]) -> AsyncIterator["Nodes"]:
+    """Start nodes in this process, which must be patched. They run until it ends, and cannot be killed."""
     from live_bridge.config import node_settings
     from live_bridge.http.client import HttpClient
     from live_bridge.node import Node
-    from live_bridge.tools.cluster_config import write_node_configs
-    from live_bridge.tools.compare_simulator import run_result, targets_of
-    from live_bridge.tools.load_generator import LoadGenerator
-    from live_bridge.tools.local_cluster import LocalCluster, states_of, wealth_of
-    from live_bridge.tools.real_engines import choose_clients
+    from live_bridge.tools.cluster_config import READY_S
+    from live_bridge.tools.local_cluster import LocalCluster
+    from live_bridge.tools.replay import Nodes
 
-    members = write_node_configs(
-        config._replace(overrides={"limits.max_waiting": None} | config.overrides), episode, policy, folder
-    )
-    urls = [member.url for member in members]
     running = []
     for member in members:
         read_settings = partial(node_settings, Path(member.words[-1]), {})
@@ -91,23 +91,22 @@ async def _play(
             if running[-1].done():
                 running[-1].result()
             await asyncio.sleep(0.1)
+    gc.freeze()
+    gc.set_threshold(20_000, 20, 20)
     async with HttpClient() as client:
-        await LocalCluster(client, ready_s=config.ready_s, stop_s=0.0).until_acquainted(urls)
-        targets = await targets_of(client, urls, episode.places)
-        clients = (await choose_clients(client, members, episode))[0] if ordinary else None
-        clock = Clock(config.time_scale)
-        await clock.sleep(episode.decision_interval_s - clock.phase_s(episode.decision_interval_s))
-        before = await states_of(client, urls)
-        gc.freeze()
-        gc.set_threshold(20_000, 20, 20)
-        clock = Clock(config.time_scale)
+        yield Nodes(members, client, LocalCluster(client, ready_s=READY_S, stop_s=0.0))
+
+
+async def _play(
+    config: "ClusterConfig", episode: "Episode", policy: str, folder: Path, *, ordinary: bool = False, streams: bool = False
+) -> Run:
+    """Unless clients are `ordinary`, they send `load_generator.body_of`, which a study may replace."""
+    from live_bridge.tools.replay import members_of, replay
+
+    async with in_virtual_time(members_of(config, episode, policy, folder)) as nodes:
         began_s = time.process_time()
-        load = LoadGenerator(targets, client, clock, stream=streams, clients=clients)
-        outcomes = await load.play(episode.demand, episode.horizon_s)
-        await clock.sleep(episode.horizon_s - clock.now())
-        cpu_s = time.process_time() - began_s
-        result = run_result(episode, outcomes, before, await states_of(client, urls), await wealth_of(client, urls[0]))
-    return Run(result, cpu_s)
+        live = await replay(nodes, episode if ordinary else episode.without_clients(), streams=streams)
+    return Run(live.result, time.process_time() - began_s)
 
 
 if __name__ == "__main__":

@@ -4,37 +4,32 @@ import argparse
 import asyncio
 import statistics
 import sys
-import tempfile
-import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import aiohttp
-import numpy as np
-import yaml
-
 from benchmarks import routing
 from benchmarks.fleets.report import live_table
-from benchmarks.gateway import servers
 from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
 from live_bridge.config import TARGET_POLICY, load_profile
-from live_bridge.tools.clients import CHAT, api_key_of, length_fields
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.errors import UserError
+from live_bridge.tools.local_cluster import node, reserve_ports, scratch_folder
+from live_bridge.tools.metric_diff import numbers
+from live_bridge.tools.replay import processes, replay
+from live_bridge.tools.scenario import Episode, client_of, episode_of, with_details
 from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.evaluation import metrics
-from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.record_episode import EpisodeSetup, record_episode
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.envs.scenario import Scenario
-from wwwserve.market.action import TIER_NAMES
 
 FLEETS = [
     str(FLEET_SCENARIOS / f"{name}.yaml") for name in ("01-code-2-container", "04-two-tiers-8-container", "08-summary-6-process")
 ]
 SEED = 5_000_000
+METRICS = ("slo_attainment", "gpu_cost", "engine_starts")
 _LAUNCH_S = 1.5
 """Wall-clock time that the process of a fake engine needs to answer."""
 
@@ -50,7 +45,7 @@ def _without_chance(name: str, env: Scenario) -> Scenario:
     return replace(env, providers=groups, engine_jitter=0.0, min_providers=None).with_node_forecasts()
 
 
-def _settings(env: Scenario, policy: str, time_scale: float, folder: Path) -> dict[str, Any]:
+def _settings(env: Scenario, policy: str, time_scale: float) -> dict[str, Any]:
     engines = []
     for group in env.providers:
         assert group.start_s
@@ -64,61 +59,25 @@ def _settings(env: Scenario, policy: str, time_scale: float, folder: Path) -> di
             )
     slo_s = {kind.service_tier: kind.slo_s for kind in env.workloads.values()}
     clock = {"time_scale": time_scale, "engine": {"release": "stop", "metrics_interval_s": 0.25}}
-    return clock | {"engines": engines, "slo_s": slo_s, "policy": policy, "data_dir": str(folder / "node")}
+    return clock | {"engines": engines, "slo_s": slo_s, "policy": policy}
 
 
-async def _status(http: aiohttp.ClientSession, url: str) -> Any:
-    async with http.get(f"{url}/status") as response:
-        return await response.json()
+def simulate(env: Scenario, policy: str) -> Episode:
+    simulation = Simulation(env=env, market=terms("elastic"))
+    setup = EpisodeSetup(env, simulation.market, simulation.profiles, SEED, replays=1)
+    return episode_of(record_episode(setup, [replace(load(policy), dispatch="front_door")]) | {"source": {}})
 
 
-async def _replay(url: str, env: Scenario, requests: np.ndarray, time_scale: float) -> dict[str, float]:
-    """Send the requests of the simulator, as ordinary clients would."""
-    attained = np.zeros(len(requests), bool)
-
-    async def ask(index: int) -> None:
-        row, sent_s = requests[index], time.monotonic()
-        text = f"{index:7} " + "the " * max(row["prompt_tokens"] - 2, 0)
-        body = {"messages": [{"role": "user", "content": text}], "service_tier": TIER_NAMES[row["tier"]], "model": "m"}
-        body |= length_fields(int(row["output_tokens"]), int(row["max_tokens"]))
-        headers = {"Authorization": f"Bearer {api_key_of(row['application'])}"}
-        async with http.post(url + CHAT, json=body, headers=headers) as response:
-            await response.read()
-            attained[index] = response.ok and (time.monotonic() - sent_s) * time_scale <= row["slo_s"]
-
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http, asyncio.TaskGroup() as group:
-        while any(engine["state"] == "starting" for engine in (await _status(http, url))["engines"]):
-            await asyncio.sleep(0.05)
-        before, began_s = await _status(http, url), time.monotonic()
-        for index, arrival_s in enumerate([*requests["arrival_s"], env.horizon_s]):
-            await asyncio.sleep(began_s + arrival_s / time_scale - time.monotonic())
-            if index < len(requests):
-                group.create_task(ask(index))
-        after = await _status(http, url)
-    spent, always_on = (after["cost"][key] - before["cost"][key] for key in ("spent", "always_on"))
-    return {
-        "slo_attainment": float(attained[metrics.due(requests["arrival_s"], requests["slo_s"], env.horizon_s)].mean()),
-        "gpu_cost": spent / always_on,
-        "engine_starts": sum(new["starts"] - old["starts"] for old, new in zip(before["engines"], after["engines"], strict=True)),
-    }
-
-
-def simulate(env: Scenario, policy: str) -> tuple[np.ndarray, dict[str, float]]:
-    """Return the requests of an episode, and the scores."""
-    batch = Simulation(env=env, market=terms("elastic")).batch(seed=SEED, dispatch="front_door", record=True, autoreset=False)
-    play_episodes(batch, load(policy))
-    requests = batch.outcomes()
-    simulated = metrics.measure_engines(batch.engines())
-    simulated["slo_attainment"] = metrics.measure(requests, horizon_s=env.horizon_s)["slo_attainment"]
-    return requests, simulated
-
-
-def on_node(env: Scenario, requests: np.ndarray, policy: str, time_scale: float) -> dict[str, float]:
-    with tempfile.TemporaryDirectory() as folder:
-        config = Path(folder) / "node.yaml"
-        config.write_text(yaml.safe_dump(_settings(env, policy, time_scale, Path(folder))), encoding="utf-8")
-        with servers.running([*servers.BRIDGE, "serve", "--config", str(config), "--listen", "127.0.0.1:{port}"]) as node:
-            return asyncio.run(_replay(node.url, env, requests, time_scale))
+async def compare(env: Scenario, episode: Episode, policy: str, time_scale: float) -> dict[str, Any]:
+    """The simulator has a provider for each engine, and the node gets the requests of them all."""
+    demand = [with_details(request._replace(provider=0), client_of(request)) for request in episode.demand]
+    merged = episode._replace(places=episode.places[:1], demand=demand)
+    with scratch_folder() as folder:
+        async with processes([node("fleet", folder, reserve_ports(1)[0], _settings(env, policy, time_scale))]) as nodes:
+            live = await replay(nodes, merged)
+    [[simulated]] = episode.played.values()
+    worlds = {"simulator": numbers(simulated, episode), "node": numbers(live.result, merged)}
+    return {"requests": len(demand)} | {world: {key: scores[key] for key in METRICS} for world, scores in worlds.items()}
 
 
 def main(arguments: list[str]) -> None:
@@ -131,17 +90,13 @@ def main(arguments: list[str]) -> None:
     given = parser.parse_args(arguments)
     try:
         scenarios = {name: _without_chance(name, env) for name, env in read_scenarios(given.fleets).items()}
-        simulated = {name: simulate(env, given.policy) for name, env in scenarios.items()}
+        episodes = {name: simulate(env, given.policy) for name, env in scenarios.items()}
         with ThreadPoolExecutor(given.parallel) as pool:
-            live = {
-                name: pool.submit(on_node, env, simulated[name][0], given.policy, given.time_scale)
-                for name, env in scenarios.items()
-            }
-        fleets = {
-            name: {"requests": len(requests), "simulator": scores, "node": live[name].result()}
-            for name, (requests, scores) in simulated.items()
-        }
-    except (ConfigError, servers.Missing) as error:
+            rows = pool.map(
+                lambda name: asyncio.run(compare(scenarios[name], episodes[name], given.policy, given.time_scale)), scenarios
+            )
+            fleets = dict(zip(scenarios, rows, strict=True))
+    except (ConfigError, UserError) as error:
         parser.exit(2, f"{error}\n")
     results = provenance(parser.prog, arguments) | {"policy": given.policy, "time_scale": given.time_scale, "fleets": fleets}
     write_results(given.output, results)

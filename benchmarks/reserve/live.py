@@ -1,65 +1,44 @@
 """Runs six nodes with fake engines through a morning rise, and kills one halfway. The simulator plays it without the crash."""
 
 import argparse
-import asyncio
-import os
-import signal
 from pathlib import Path
+from statistics import fmean
 from typing import Any
-
-import numpy as np
 
 from benchmarks.measure import report
 from live_bridge.clock import Clock
 from live_bridge.config import OPEN_POLICY
 from live_bridge.event_loop import run_loop
-from live_bridge.http.client import HttpClient
-from live_bridge.tools import cluster_config, real_engines
-from live_bridge.tools.compare_simulator import run_result, targets_of
-from live_bridge.tools.load_generator import LoadGenerator
-from live_bridge.tools.local_cluster import LocalCluster, scratch_folder, state_of, states_of, wealth_of
+from live_bridge.tools import cluster_config
+from live_bridge.tools.local_cluster import scratch_folder
 from live_bridge.tools.metric_diff import numbers
-from live_bridge.tools.scenario import Episode
+from live_bridge.tools.replay import processes, replay
+from live_bridge.tools.scenario import Episode, RunResult
 
 REPLAYS = 10
 
 
 async def play(config: cluster_config.ClusterConfig, episode: Episode, folder: Path) -> dict[str, Any]:
     members = cluster_config.write_node_configs(config, episode, OPEN_POLICY, folder)
-    urls = [member.url for member in members]
-    victim = members[-1]
-    async with HttpClient() as client, LocalCluster(client, ready_s=config.ready_s, stop_s=cluster_config.STOP_S) as cluster:
-        await cluster.start_network(members)
-        await cluster.until_serving(urls)
-        await cluster.until_acquainted(urls)
-        print(f"dashboard: {victim.url}", flush=True)
-        targets = await targets_of(client, urls)
-        clients, note = await real_engines.choose_clients(client, members, episode)
-        if note:
-            print(note, flush=True)
-        before = await states_of(client, urls)
-        clock = Clock(config.time_scale)
-        load = LoadGenerator(targets, client, clock, stream=config.streams, clients=clients)
-        playing = asyncio.create_task(load.play(episode.demand, episode.horizon_s))
+    down_s = 0.0
 
+    async def kill_one(clock: Clock) -> None:
+        nonlocal down_s
         await clock.sleep(episode.horizon_s / 2.0)
-        at_crash = await state_of(client, victim.url)
-        os.kill(cluster.pids()[victim.name], signal.SIGKILL)
-        await cluster.gone(victim.name)
-        await cluster.start([victim])
+        await nodes.kill_and_restart(-1)
         down_s = clock.now() - episode.horizon_s / 2.0
 
-        await playing
-        after = await states_of(client, urls)
-        result = run_result(episode, load.outcomes, before, after, await wealth_of(client, urls[0]))
-    assert result.costs is not None
-    dollars = sum(result.costs.dollars) + at_crash.dollars  # a restart resets a node's counters
-    return {
-        "slo_attainment": numbers(result, episode)["slo_attainment"],
-        "gpu_cost": dollars / (sum(result.costs.always_on_dollars) + at_crash.always_on_dollars),
-        "down_s": round(down_s),
-        "has_restored_history": "reserve: restored" in victim.log.read_text(encoding="utf-8"),
-    }
+    async with processes(members, config.ready_s) as nodes:
+        print(f"dashboard: {nodes.urls[-1]}", flush=True)
+        live = await replay(nodes, episode, streams=config.streams, meanwhile=kill_one)
+    if live.clients_note:
+        print(live.clients_note)
+    has_restored = "reserve: restored" in members[-1].log.read_text(encoding="utf-8")
+    return _score([live.result], episode) | {"down_s": round(down_s), "has_restored_history": has_restored}
+
+
+def _score(results: list[RunResult], episode: Episode) -> dict[str, float]:
+    return {key: fmean(numbers(result, episode)[key] for result in results) for key in ("slo_attainment", "gpu_cost")}
 
 
 def main() -> None:
@@ -70,8 +49,7 @@ def main() -> None:
     args = parser.parse_args()
     config = cluster_config.read(args, [OPEN_POLICY])
     episode = config.simulate([OPEN_POLICY], REPLAYS)
-    replays = [numbers(result, episode) for result in episode.played[OPEN_POLICY]]
-    simulated = {key: float(np.mean([replay[key] for replay in replays])) for key in ("slo_attainment", "gpu_cost")}
+    simulated = _score(episode.played[OPEN_POLICY], episode)
     with scratch_folder() as folder:
         live = run_loop(play(config, episode, folder))
     report("reserve.live", {"requests": len(episode.demand), "simulated": simulated, "live": live}, args.json)

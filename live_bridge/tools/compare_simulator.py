@@ -6,46 +6,35 @@ import json
 import math
 import platform
 import sys
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
+from functools import partial
 from importlib import metadata
 from itertools import chain, product
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
-import numpy as np
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
-from live_bridge.clock import Clock
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
-from live_bridge.ledger.audit import AuditFailure, audit_url
 from live_bridge.redaction import without_secrets
 from live_bridge.tools import behaviour, real_engines, report
 from live_bridge.tools import cluster_config as staging
 from live_bridge.tools.behaviour import Observations
 from live_bridge.tools.cluster_config import ClusterConfig
-from live_bridge.tools.load_generator import SENT, LoadGenerator, RequestResult, Target, TimerLag
-from live_bridge.tools.local_cluster import (
-    ClusterError,
-    LocalCluster,
-    NodeState,
-    on_signals,
-    scratch_folder,
-    states_of,
-    tail,
-    wealth_of,
-)
+from live_bridge.tools.load_generator import RequestResult
+from live_bridge.tools.local_cluster import on_signals, scratch_folder
 from live_bridge.tools.metric_diff import Comparison, bounds_of, compare, floor_s, numbers, rewards
 from live_bridge.tools.node_lag import HostTooSlowError, NodeLag
-from live_bridge.tools.scenario import EngineCosts, Episode, FunctionReward, ProviderSpec, RequestSpec, RunResult, rows
+from live_bridge.tools.replay import LiveRun, NotedRun, members_of, processes, replay
+from live_bridge.tools.scenario import Episode, FunctionReward, RequestSpec, RunResult
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.former_names import grown_from
 from wwwserve.packages import version
 from wwwserve.plotting import optional_figure
 
@@ -54,30 +43,6 @@ LATE_MS = 50.0
 """Timer lag of this process (p99, wall clock) above which the host was too busy for a valid measurement."""
 WIDTH = 130
 """Width of a table without a terminal."""
-
-
-class Audit(NamedTuple):
-    """The audit of a run's ledger: chain, signatures, rules and balances."""
-
-    passed: bool
-    entries: int = 0
-    error: str = ""
-
-
-@grown_from(5)
-class LiveRun(NamedTuple):
-    """One live run of a policy."""
-
-    result: RunResult
-    outcomes: list[RequestResult]
-    ruled: int  # decisions by the paper's rules, including those for which a policy was too slow or failed
-    punctuality: TimerLag
-    begun_s: float  # s since 1970
-    audit: Audit | None = None  # of an elastic market
-
-
-class NotedRun(LiveRun):
-    clients_note: str  # why the clients were not ordinary ones; otherwise empty
 
 
 def clients_note_of(*runs: LiveRun) -> str:
@@ -303,101 +268,10 @@ async def play(
     folder   for config files, data folders and logs of the nodes
     errors   ClusterError when a node does not start, or ends before the run does
     """
-    as_simulated = stage._replace(overrides={"limits.max_waiting": None} | stage.overrides)
-    members = staging.write_node_configs(as_simulated, episode, policy, folder)
-    urls = [member.url for member in members]
-    async with HttpClient() as client:
-        async with LocalCluster(client, ready_s=stage.ready_s, stop_s=staging.STOP_S) as cluster:
-            await cluster.start_network(members)
-            await cluster.until_serving(urls)
-            await cluster.until_acquainted(urls)
-            await real_engines.check_contexts(client, urls, episode)
-            targets = await targets_of(client, urls, episode.places)
-            clients, clients_note = await real_engines.choose_clients(client, members, episode)
-            if episode.is_elastic:  # begin at a decision, as the simulator does
-                clock = Clock(stage.time_scale)
-                await clock.sleep(episode.decision_interval_s - clock.phase_s(episode.decision_interval_s))
-            before = await states_of(client, urls)
-            clock, begun_s = Clock(stage.time_scale), time.time()
-            load = LoadGenerator(targets, client, clock, on_done, stream=stage.streams, clients=clients)
-            async with asyncio.TaskGroup() as tasks:
-                watching = tasks.create_task((lag or NodeLag()).watch(client, urls, clock))
-                if observations:
-                    tasks.create_task(observations.watch(client, urls, clock, episode.decision_interval_s))
-                await load.play(episode.demand, episode.horizon_s)
-                watching.cancel()
-            await clock.sleep(episode.horizon_s - clock.now())
-            if cluster.ended():
-                member, status = cluster.ended()[0]
-                raise ClusterError(f"{member.name}: has ended with status {status} during the run\n{tail(member)}")
-            after, wealth = await states_of(client, urls), await wealth_of(client, urls[0])
-            audit = await _audit(client, urls[0]) if episode.is_elastic else None
-        ruled = sum(state.ruled(then.actions) for then, state in zip(before, after, strict=True))
-        result = run_result(episode, load.outcomes, before, after, wealth)
-        if episode.has_sessions:
-            result = result._replace(counters={**result.counters, **load.cache_counters})
-        live = NotedRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit)
-        live.clients_note = clients_note
-        return live
-
-
-async def _audit(client: HttpClient, url: str) -> Audit:
-    try:
-        return Audit(passed=True, entries=(await audit_url(client, url)).entries)
-    except AuditFailure as failure:
-        return Audit(passed=False, error=str(failure))
-
-
-async def targets_of(client: HttpClient, urls: Sequence[str], places: Sequence[ProviderSpec] = ()) -> list[Target]:
-    """Return URL and model for each provider's clients; no model if the nodes differ, since any may execute a request."""
-    named = [getattr(spec, "named_model", None) for spec in places]
-    if any(named):  # by the scenario
-        return [*map(Target, urls, named)]
-    models = [await model_of(client, url) for url in urls]
-    model = models[0] if len(set(models)) == 1 else None
-    return [Target(url, model) for url in urls]
-
-
-async def model_of(client: HttpClient, url: str) -> str:
-    """Return the name of the model that a node serves."""
-    with await client.request("GET", f"{url}/v1/models", first_byte_timeout_s=10.0) as reply:
-        body = await reply.body(1 << 20)
-        if reply.status != 200:
-            raise ClusterError(f"{url}/v1/models: status must be 200, got {reply.status}: {body[:200].decode('utf-8', 'replace')}")
-    return str(json.loads(body)["data"][0]["id"])
-
-
-def run_result(
-    episode: Episode,
-    outcomes: Sequence[RequestResult],
-    before: Sequence[NodeState],
-    after: Sequence[NodeState],
-    wealth: Mapping[str, float],
-) -> RunResult:
-    """Convert a live run to the simulator's format; requests that were not sent in time count as unfinished.
-
-    before   states of the nodes at the start
-    after    states at the end
-    wealth   final credits by node id, from the ledger
-    """
-    results = [*outcomes, *[SENT] * (len(episode.demand) - len(outcomes))]
-    index = {state.id: i for i, state in enumerate(after)}
-    executors = [  # an unanswered request counts for its origin, as in the simulator
-        index.get(result.executor, -1) if result.executor else ask.provider
-        for ask, result in zip(episode.demand, results, strict=True)
-    ]
-    ends = ([result.latency_s for result in results], [result.ttft_s for result in results], [result.status for result in results])
-    prices = len(episode.terms.get("price_levels") or ()) if episode.terms.get("payment") else 0
-    levels = np.sum([state.levels(then.actions, prices) for then, state in zip(before, after, strict=True)], axis=0)
-    actions = levels if levels.any() else None
-    counters = {
-        name: [state.counters.get(name, 0) - then.counters.get(name, 0) for then, state in zip(before, after, strict=True)]
-        for name in dict.fromkeys(name for state in after for name in state.counters)
-    }
-    pairs = list(zip(before, after, strict=True))
-    costs = EngineCosts(*([getattr(state, name) - getattr(then, name) for then, state in pairs] for name in EngineCosts._fields))
-    balances = np.array([wealth[state.id] for state in after])
-    return RunResult(rows(episode.demand, executors, *ends), balances, actions, counters, costs if episode.is_elastic else None)
+    async with processes(members_of(stage, episode, policy, folder), stage.ready_s) as nodes:
+        interval_s = episode.decision_interval_s
+        observe = partial(observations.watch, nodes.client, nodes.urls, interval_s=interval_s) if observations else None
+        return await replay(nodes, episode, streams=stage.streams, meanwhile=observe, on_done=on_done, lag=lag)
 
 
 def report_content(
@@ -460,3 +334,6 @@ def _one_play(play: LiveRun) -> dict[str, Any]:
 def _plain(value: Any) -> Any:
     """Convert a value to JSON: null for a number that is not finite."""
     return None if isinstance(value, float) and not math.isfinite(value) else value
+
+
+restore_former_names(__name__)

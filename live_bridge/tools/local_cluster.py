@@ -305,8 +305,8 @@ class NodeState(NamedTuple):
     counters: dict[str, int]
     totals: dict[str, int]  # requests since the start of the node
     actions: dict[str, int]  # decisions by their levels, such as 3-2-2, or RULES
-    engine_state: str = "serving"  # of its first engine
-    starts: int = 0  # of that engine
+    engine_state: str = "serving"  # of its first engine, unless another one is starting
+    starts: int = 0  # of all engines
     dollars: float = 0.0  # spent on engines since the start of the node
     always_on_dollars: float = 0.0
 
@@ -323,6 +323,14 @@ class NodeState(NamedTuple):
     def ruled(self, before: Mapping[str, int]) -> int:
         """Return the number of decisions by the paper's rules since `before`."""
         return self.actions.get(RULES, 0) - before.get(RULES, 0)
+
+    def plus(self, earlier: "NodeState") -> "NodeState":
+        """Add the counts of the node's earlier process."""
+        sums = {name: getattr(self, name) + getattr(earlier, name) for name in ("starts", "dollars", "always_on_dollars")}
+        for name in ("counters", "totals", "actions"):
+            now, then = getattr(self, name), getattr(earlier, name)
+            sums[name] = {key: now.get(key, 0) + then.get(key, 0) for key in now | then}
+        return self._replace(**sums)
 
 
 async def state_of(client: HttpClient, url: str) -> NodeState:
@@ -347,7 +355,10 @@ def _state(content: dict[str, Any]) -> NodeState:
     if learned_s := content.get("learned_reserve_s"):
         state.counters["learned_reserve_s"] = round(learned_s)
     return state._replace(
-        engine_state=engine["state"], starts=engine["starts"], dollars=cost["spent"], always_on_dollars=cost["always_on"]
+        engine_state="starting" if any(one["state"] == "starting" for one in content["engines"]) else engine["state"],
+        starts=sum(one["starts"] for one in content["engines"]),
+        dollars=cost["spent"],
+        always_on_dollars=cost["always_on"],
     )
 
 

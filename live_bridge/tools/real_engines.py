@@ -174,7 +174,7 @@ async def choose_clients(
     contexts, sizes = [], []
     for member in members:
         contexts.append(await _context_of(client, member.url))
-        settings = node_settings(Path(member.words[-1]), {})
+        settings = node_settings(Path(member.words[-1]), {}).per_engine()[0]
         if settings.engine.is_fake:
             continue
         monitor = monitor_of(settings, client, settings.engine.url, Clock(), lambda _: None)

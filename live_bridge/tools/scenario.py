@@ -262,6 +262,10 @@ def load(file: Path, *, streams: bool = True) -> Episode:
     content = json.loads(file.read_text(encoding="utf-8"))
     if content.get("format") != FORMAT:
         raise EpisodeError(f"{file}: format must be {FORMAT}, got {content.get('format')}; record it again with this build")
+    return episode_of(content, streams=streams)
+
+
+def episode_of(content: Mapping[str, Any], *, streams: bool = True) -> Episode:
     demand = _demand(content["demand"], streams=streams)
     return Episode(
         **{

@@ -14,7 +14,6 @@ from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import engine_profile, load_profile, node_settings
 from live_bridge.engine.periodic import every
-from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report, sizing
 from live_bridge.tools.check.steps import Steps
@@ -35,7 +34,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(Steps, "_fit", gpu_host.write_profile)
     monkeypatch.setattr(sizing, "simulate", known_gains)
     monkeypatch.setattr(sweep, "REPEATS", 1)
-    monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
+    monkeypatch.setattr("live_bridge.tools.replay.LocalCluster", ForkedCluster)
     monkeypatch.setenv("RULES", "python")
 
 
@@ -260,7 +259,7 @@ def test_the_report_sums_the_decisions_and_separates_the_held_out_errors():
 
 @pytest.mark.slow
 async def test_a_short_episode_runs_the_learned_reserve_and_counts_its_decisions(tmp_path, monkeypatch):
-    monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
+    monkeypatch.setattr("live_bridge.tools.replay.LocalCluster", ForkedCluster)
     monkeypatch.setattr(Steps, "_decode_steps_s", AsyncMock(return_value=[1.0]))
     monkeypatch.setattr(Steps, "_profiles", lambda *_: ["a100_qwen3_32b"] * 2)
     plan = experiment(tmp_path, policies=("ppo_provider_v2", "always_on"), load=0.2)

@@ -13,7 +13,6 @@ import yaml
 
 from benchmarks.live.report import check_tables
 from live_bridge import cli
-from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import fine_tuning, planning, report, sizing
 from live_bridge.tools.check.experiment import FineTuning
@@ -144,7 +143,7 @@ def test_the_manuals_example_plans_at_most_four_hours(capsys):
 def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     monkeypatch.setattr(Steps, "_fit", gpu_host.write_profile)
     monkeypatch.setattr(sweep, "REPEATS", 1)
-    monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
+    monkeypatch.setattr("live_bridge.tools.replay.LocalCluster", ForkedCluster)
     monkeypatch.setenv("WANDB_MODE", "offline")
     python, out = gpu_host.install(tmp_path, monkeypatch, 2), tmp_path / "out"
     args = ["check", "--fine-tune", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}"]

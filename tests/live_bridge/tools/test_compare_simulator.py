@@ -15,10 +15,11 @@ from rich.console import Console
 from live_bridge import cli
 from live_bridge.tools import cluster_config, metric_diff, node_lag, report
 from live_bridge.tools.cluster_config import ClusterConfig
-from live_bridge.tools.compare_simulator import conclude, run_result
+from live_bridge.tools.compare_simulator import conclude
 from live_bridge.tools.load_generator import RequestResult, TimerLag
 from live_bridge.tools.local_cluster import NodeState
 from live_bridge.tools.metric_diff import BOUNDS, compare
+from live_bridge.tools.replay import run_result
 from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
 from tests.live_bridge.tools.processes import ROOT, STUB_MARKET, marked
@@ -371,3 +372,13 @@ def test_engines_that_run_are_given_out_in_order(tmp_path: Path) -> None:
     made = words(["--engine", "openai", "--urls", "http://a:1,http://b:2"])
     members = cluster_config.write_node_configs(made, episode({}, asks()), "paper", tmp_path)
     assert [node_settings(Path(member.words[-1]), {}).engine.url for member in members] == ["http://a:1", "http://b:2"]
+
+
+def test_a_restarted_node_keeps_the_costs_and_counts_of_its_earlier_process() -> None:
+    before = state(0, {"0-0-0": 4}, made=1)._replace(dollars=1.0, always_on_dollars=1.0, starts=1)
+    at_crash = state(0, {"0-0-0": 6}, made=5)._replace(dollars=3.0, always_on_dollars=4.0, starts=2)
+    after = state(0, {"1-1-1": 1}, made=2)._replace(dollars=0.5, always_on_dollars=2.0, starts=1)
+    elastic = episode({}, asks(1, providers=1))._replace(terms={"elastic": 1})
+    result = run_result(elastic, [outcome()], [before], [after.plus(at_crash)], {"n0": 1.0})
+    assert result.costs == ([2.5], [5.0], [2]) and result.counters == {"offers_made": [6]}
+    assert result.actions[0].tolist() == [2, 1, 0, 0, 0]
