@@ -50,7 +50,8 @@ class ClientWriter(DirectWriter):
         """Add headers that name the executor, the service tier and, unless the engine has done so, the request."""
         more = [(b"x-served-by", (self._job.executor or self._me).encode())]
         more.append((b"x-service-tier", TIER_NAMES[self._job.facts.tier].encode()))
-        if header_of(headers, b"x-request-id") is None:
+        self._user.engines_id = header_of(headers, b"x-request-id")
+        if self._user.engines_id is None:
             more.append((b"x-request-id", self._job.id.encode()))
         return headers + more
 

@@ -16,7 +16,7 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.execution.assignment import Failed, Rejected
-from live_bridge.execution.attempt import CANCELLED, INTERRUPTED, SUCCESS, Attempt
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
@@ -37,6 +37,7 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import Request
 from live_bridge.observability.metrics import KEPT, Usage
+from live_bridge.observability.reasons import REASONS
 from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
@@ -80,6 +81,7 @@ class CompletionsHandler:
         self._delegation_client = delegation_client
         self.failover = Failover(node)
         self._status.faults.describe_engines = lambda: describe_faults(engine_client.engines)
+        self._status.requests.engine_name = lambda index: engine_client.engines.monitors[index].label
         self._models = models
         self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
@@ -121,14 +123,17 @@ class CompletionsHandler:
             job = await self._admit(request, user)
         except BadRequestError as error:
             self._metrics.http_error(error.code)
+            self.record_refused(request, error.status, error.code)
             send_error(response, error.status, str(error), error.code, [(b"retry-after", b"1")] if error.status == 503 else None)
             return
         runner, bucket = self._runner, user.tokens if user and job.path not in TOKENIZING else None
         if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):
+            self.record_refused(request, 429, "key_tokens")
             return
         sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
         job.keep_alive = sink.keep_alive
         runner.jobs[job.id] = job
+        self._status.requests.begin(job, request, self._errors.model_name(job.facts))
         self._status.arrived()
         outcome = CANCELLED
         try:
@@ -255,6 +260,19 @@ class CompletionsHandler:
         self._metrics.request("failed", 0.0, None, 0.0, TIER_NAMES[facts.tier], Usage(user.name if user else "", name, 0, 0, False))
         self._errors.record_cause(facts, cause)
 
+    def record_refused(self, request: Request, status: int, code: str) -> None:
+        """Keep a record of a request that was not admitted. The error's text may quote the request, and stays out."""
+        reason = code if code in REASONS else f"the node answered with status {status} ({code})"
+        self._status.requests.add_unscheduled(request, reason, "failed" if status in (402, 503) else REJECTED)
+
+    def record_unscheduled(self, request: Request, job: InFlightRequest) -> None:
+        """Keep a record of a request that has gone straight to an own engine."""
+        latency_s = (time.monotonic() - job.attempts[0].started_s) * self._runner.clock.time_scale
+        outcome = "failed" if job.attempt.outcome == FAILED_BEFORE_OUTPUT else job.attempt.outcome
+        record = self._status.requests.add_unscheduled(request, "unscheduled", outcome, latency_s)
+        record.model = self._errors.model_name(job.facts)
+        record.update(job)
+
     def record_passed(self, facts: RequestInfo, user: ApiKey | None, error: Attempt | None) -> None:
         """Record how the own engine has answered a request that bypasses the scheduler."""
         if error is None:
@@ -296,6 +314,7 @@ class CompletionsHandler:
             outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
         elif job.answerer not in ("", job.id) and outcome != CANCELLED:  # or a part of it
             outcome = INTERRUPTED
+        self._status.requests.end(job, outcome, latency_s)
         if outcome == INTERRUPTED:
             self._errors.record_cause(
                 facts, f"the answer of {self._errors.name_of(job.executor)} broke off; the log has the details"

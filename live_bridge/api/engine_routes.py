@@ -26,7 +26,7 @@ from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.usage import token_counts
 from live_bridge.execution.writers import is_streamed
 from live_bridge.http.server import Response
-from live_bridge.http.types import ConnectFailed, HttpError, Request
+from live_bridge.http.types import ConnectFailed, HttpError, Request, header_of
 
 STORED = f"{RESPONSES}/{{response_id}}"
 STORED_ID = re.compile(rf"^{RESPONSES}/(?!render$|input_tokens$)[\w-]+(?=/|$)", re.ASCII)
@@ -68,6 +68,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
+        handler.record_refused(request, 429, "key_tokens")
         return
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
@@ -75,7 +76,11 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     job = InFlightRequest.of("", sent, facts or _NO_MODEL, 0.0)
     job.engine = engine.index
     job.engines = () if facts else (engine.index,)
-    await AttemptLoop(job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response)).run()
+    try:
+        await AttemptLoop(job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response)).run()
+    finally:
+        if facts and job.attempts:
+            handler.record_unscheduled(request, job)
     error = best_error(job.attempts) if job.attempt.failure else None
     if bucket:
         used = job.prompt_tokens + job.tokens
@@ -100,6 +105,7 @@ async def _attempt(client: EngineClient, job: InFlightRequest, request: Request,
     try:
         with engine.in_use(), await client.send(request, engine) as reply:
             status, headers = reply.status, passed_out(reply.headers)
+            job.engines_id = header_of(headers, b"x-request-id")
             if status >= 400:
                 record_error(job, engine, status, (status, headers, await reply.body(sys.maxsize)))
             elif is_streamed(headers):

@@ -38,7 +38,7 @@ def refuse(job: InFlightRequest, response: Response, status: int, text: str, cod
     if response.started:
         job.sink.fail(error_body(job.path, status, text, code))
     else:
-        send_error(response, status, text, code, more)
+        send_error(response, status, text, code, [*(more or ()), (b"x-request-id", job.id.encode())])
 
 
 def _permanent_refusal(job: InFlightRequest) -> tuple[str, str]:

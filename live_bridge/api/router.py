@@ -4,6 +4,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
+from urllib.parse import parse_qsl
 
 import orjson
 
@@ -22,6 +23,7 @@ from live_bridge.http.types import JSON, LIMITS, Request
 from live_bridge.ledger.client import PREFIX
 from live_bridge.observability.dashboard import EVENTS_PATH, PAGE_PATH, DashboardStream
 from live_bridge.observability.metrics import CONTENT_TYPE
+from live_bridge.observability.request_log import MAX_RECORDS
 from live_bridge.peers.delegation_client import CANCEL, EXECUTE, OFFER
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.gossip import GOSSIP, INFO, Membership
@@ -67,6 +69,7 @@ class Router:
             ("GET", "/ready"): self._starting,
             ("GET", "/metrics"): self._metrics,
             ("GET", "/status"): self._state,
+            ("GET", "/requests"): self._requests,
             ("GET", PAGE_PATH): dashboard.handle,
             ("GET", EVENTS_PATH): dashboard.handle,
         }
@@ -243,6 +246,17 @@ class Router:
 
     async def _state(self, request: Request, response: Response) -> None:
         response.send(200, JSON, orjson.dumps(self._node.status.state()))
+
+    async def _requests(self, request: Request, response: Response) -> None:
+        log = self._node.status.requests
+        wanted = dict(parse_qsl(request.query, encoding="latin-1")).get("id")
+        reports = log.find(wanted.encode("latin-1", "replace")) if wanted else log.latest()
+        if wanted and not reports:
+            kept = f"a node keeps its own users' last {MAX_RECORDS} requests until it restarts"
+            text = f"id: there is no record of {wanted[:100]!r}; {kept}, so give a recent x-request-id to the node that received it"
+            send_error(response, 404, text, "request_not_found")
+        else:
+            response.send(200, JSON, orjson.dumps({"requests": reports}))
 
     async def _info(self, address: str, ledger_url: str, request: Request, response: Response) -> None:
         identity, network = self._node.identity, self._node.settings.network

@@ -60,6 +60,7 @@ class InFlightRequest:
         "duplicate",
         "engine",
         "engines",
+        "engines_id",
         "executor",
         "expected_prompt",
         "facts",
@@ -153,6 +154,7 @@ class InFlightRequest:
         self.duplicate = duplicate  # the second execution, if the request is in a duel
         self.answerer = answerer  # id of the request that answers the client: this one or its duplicate; empty = none yet
         self.answered_s = answered_s  # market s at which the client had received the whole answer; 0 = not yet
+        self.engines_id: bytes | None = None  # the x-request-id of the answer, if its engine has set one
         self.keep = keep  # the answer, if a judge will read it
 
     @classmethod

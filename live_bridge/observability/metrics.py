@@ -14,11 +14,13 @@ from prometheus_client import CollectorRegistry, Gauge, GCCollector, PlatformCol
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from live_bridge.execution.record import NO_QUOTE, OF_PEERS
 from live_bridge.former_names import restore_former_names
 from live_bridge.observability.forecasts import ANSWER, PROMPT, SPEED
 from live_bridge.observability.outlook import TradeOutlook
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.quote_function import Kind
 
 CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
 MICRO = 1e-6
@@ -252,6 +254,11 @@ class NodeMetrics:
         self._kept = self._counter(
             "wwwserve_requests_kept", "Local clients' requests that no peer got, by reason.", {"reason": KEPT}
         )
+        self._by_quote = self._counter(
+            "wwwserve_requests_by_quote",
+            "Local clients' scheduled requests by the kind of quote that compared their peers, or else their engines.",
+            {"quote": (*map(str, Kind), OF_PEERS, NO_QUOTE)},
+        )
         self._quotes = self._counter(
             "wwwserve_quotes",
             "Answers of peers that were asked for a quote; late and invalid ones are ignored.",
@@ -402,6 +409,12 @@ class NodeMetrics:
 
     def kept(self, reason: str) -> None:
         self._kept[(reason,)] += 1
+
+    def quote_used(self, quote: str) -> None:
+        self._by_quote[(quote,)] += 1
+
+    def requests_by_quote(self) -> dict[str, int]:
+        return {quote: count for (quote,), count in self._by_quote.items()}
 
     def quote(self, result: str) -> None:
         self._quotes[(result,)] += 1

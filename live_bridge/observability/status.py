@@ -19,6 +19,8 @@ from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.observability.policy_watch import PolicyWatch
+from live_bridge.observability.quote_status import quote_status
+from live_bridge.observability.request_log import RequestLog
 from live_bridge.peers.directory import PeerDirectory
 from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
 from live_bridge.scheduler.events import Verdict
@@ -236,6 +238,7 @@ class NodeStatus:
         """Why the node will not trade again unless its operator acts, as after its removal from a network."""
         self.policy_watch = PolicyWatch(metrics, history.event)
         self.forecasts = Forecasts(runner.clock.now)
+        self.requests = RequestLog(runner, metrics, self._name_of)
         self._history = history
         self._name = name
         self._market_setting = shlex.quote(f"market={Path(market).name}") if market else ""  # for a node that joins by URL
@@ -269,6 +272,12 @@ class NodeStatus:
 
     def show_audits(self, report: Callable[[], dict[str, dict[str, int]]]) -> None:
         self._audits = report
+
+    def _name_of(self, node: str) -> str:
+        if node == self._runner.me:
+            return self._name
+        record = self._directory.get(node)
+        return record.name if record else node[:8]
 
     def _credit(self) -> str:
         """Return ok, low, or exhausted: the node cannot pay for a usual request. A node without peers needs no credit."""
@@ -402,6 +411,7 @@ class NodeStatus:
             "last_reload": self.last_reload,
             "controller": "paper" if self._runner.view.uses_paper_rules() else "policy",
             **self.policy_watch.report(),
+            "quote": quote_status(self._runner.view, self._name_of) | {"requests": self._metrics.requests_by_quote()},
             "tiers": self.tiers(),
             "credit_status": self._credit(),
             "ledger": self._ledger(),
@@ -488,7 +498,7 @@ class NodeStatus:
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}
         members = enumerate(self._runner.view.member_ids())
         nodes = [self._node(index, now) | self._member(peer) | audits.get(peer, {}) for index, peer in members]
-        return self._history.snapshot(me, nodes, totals)
+        return self._history.snapshot(me, nodes, totals) | {"requests": self.requests.latest()}
 
     def _node(self, index: int, now: float) -> dict[str, Any]:
         """Return what this node knows of one node of the market."""
@@ -499,7 +509,7 @@ class NodeStatus:
         balances = self._balances(index)
         return {
             "id": peer,
-            "name": self._name if mine else (peer_record.name if peer_record else peer[:8]),
+            "name": self._name_of(peer),
             "address": peer_record.address if peer_record else "",
             "me": mine,
             "status": "alive" if mine else STATUS[row.status],

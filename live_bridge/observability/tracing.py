@@ -7,7 +7,9 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from hashlib import blake2b
+from typing import Any
 
+import orjson
 from opentelemetry import trace
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
@@ -81,6 +83,7 @@ async def traced(
     kind: SpanKind,
     run: Callable[[ResponseWriter], Awaitable[str]],
     links: Sequence[Link] = (),
+    report: Callable[[InFlightRequest], dict[str, Any]] | None = None,
 ) -> str:
     """Run a request or an execution inside a span; return its outcome. Meanwhile the headers of `job` name the span as parent."""
     headers = job.headers
@@ -107,6 +110,8 @@ async def traced(
     finally:
         job.headers = headers
         span.set_attribute("wwwserve.executor", job.executor)
+        if report and span.is_recording():
+            span.set_attributes(_attributes_of(report(job)))
         if job.tokens:
             span.set_attribute("gen_ai.usage.output_tokens", job.tokens)
         if outcome != SUCCESS:
@@ -115,12 +120,23 @@ async def traced(
         span.end()
 
 
+def _attributes_of(report: dict[str, Any]) -> dict[str, Any]:
+    """Attributes cannot nest, so lists become JSON. The span states the outcome itself."""
+    return {
+        f"wwwserve.request.{key}": orjson.dumps(value).decode() if isinstance(value, list) else value
+        for key, value in report.items()
+        if value not in (None, []) and key != "outcome"
+    }
+
+
 class TracedCompletionsHandler(CompletionsHandler):
     """Adds a span for each request of a client."""
 
     async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response, client: str) -> str:
         run = super()._serve
-        return await traced(job, sink, SpanKind.SERVER, lambda writer: run(job, writer, response, client))
+        return await traced(
+            job, sink, SpanKind.SERVER, lambda writer: run(job, writer, response, client), report=self._status.requests.report_of
+        )
 
 
 class TracedEngineClient(EngineClient):

@@ -20,7 +20,7 @@ from live_bridge.peers.delegation_server import DelegationServer, details_of, ot
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import AskQuotes, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
 from live_bridge.token_bucket import TokenBucket
-from live_bridge.trade.asks import read_ask
+from live_bridge.trade.asks import Ask, read_ask
 from wwwserve.market.quotes import CANNOT_QUOTE
 
 QUOTE = "/peer/v1/quotes"
@@ -97,6 +97,8 @@ class QuoteExchange:
         result, cost = _read(status, answer)
         self._node.metrics.quote(result)
         self._client.note_reply(job, peer, answer, "cheaper_here" if result == "quoted" else "declined")
+        latency_s = answer.get("latency_s") if isinstance(answer, dict) else None
+        self._node.runner.recorder.peer_answered(job.id, peer, result, cost, latency_s, self._node.runner.clock.now())
         if result == "quoted" and isinstance(answer, dict):
             self._note_quote_function(peer, is_learned=answer.get("has_learned_quote") is True)
         if result == "late":
@@ -104,8 +106,15 @@ class QuoteExchange:
         elif result == "unsupported":
             known.unable_s = now_s
         elif result == "quoted" and self._node.runner.terms.payment_rule and isinstance(answer, dict):
-            return cost if self._client.note_ask(job, peer, read_ask(answer.get("ask"))) else None
+            return cost if self._accepts(job, peer, read_ask(answer.get("ask"))) else None
         return cost
+
+    def _accepts(self, job: InFlightRequest, peer: str, ask: Ask | None) -> bool:
+        if self._client.note_ask(job, peer, ask):
+            return True
+        if ask:
+            self._node.runner.recorder.ask_refused(job.id, peer, self._client.buyer.expected_price(ask, job.facts))
+        return False
 
     def _note_quote_function(self, peer: str, *, is_learned: bool) -> None:
         if self._node.runner.view.is_news_of_quote(peer, is_learned=is_learned):
@@ -132,6 +141,8 @@ class QuoteExchange:
                         cost = command.cost
                     elif isinstance(command, Price):
                         reply = {"ask": server.ask_for(message, offer, command).to_json()}
+            if cost is not None:
+                reply = reply | {"latency_s": runner.recorder.quoted_latency_s}
             if runner.view.has_learned_quote():
                 reply = reply | {"has_learned_quote": True}
             server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())} | reply)

@@ -299,15 +299,24 @@ class OwnEngines:
         """Return the engines that an event names; none means all."""
         return [self.all[index] for index in indices] if indices else self.all
 
-    def choose(self, record: Any, able: Sequence[OwnEngine], now: float, *, for_peer: bool = False) -> OwnEngine:
-        """Return the engine with the lowest quote among the readiest ones. A peer's work goes to those that host its tier."""
+    def choose(
+        self, record: Any, able: Sequence[OwnEngine], now: float, *, for_peer: bool = False, bids: dict[int, float] | None = None
+    ) -> OwnEngine:
+        """Return the engine with the lowest quote among the readiest ones. A peer's work goes to those that host its tier.
+
+        bids   receives the quotes by engine, if any were compared
+        """
         ranks = [(placement.readiness(engine.node, now), for_peer and not engine.node.hosts[record.tier]) for engine in able]
         best = min(ranks)
         ready = [engine for engine, rank in zip(able, ranks, strict=True) if rank == best]
         chosen = ready[0]
         if len(ready) > 1 and best[0] < placement.IS_DOWN:
             with self._own_quote():
-                chosen = min(ready, key=lambda engine: self._bid(record, engine, now))
+                costs = [self._bid(record, engine, now) for engine in ready]
+            chosen = ready[costs.index(min(costs))]
+            if bids is not None:
+                for engine, (cost, _) in zip(ready, costs, strict=True):
+                    bids[engine.index] = cost
         self._mark_warm(record, chosen)
         return chosen
 

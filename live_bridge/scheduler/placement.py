@@ -1,6 +1,6 @@
 """Which of a node's engines holds each request, as engines fill up, start, fail and are released."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from copy import copy
 from functools import cached_property
 
@@ -16,6 +16,9 @@ from wwwserve.market.queues import NONE, push_front, send
 
 class Placement:
     """The part of the scheduler that handles the events of engines. Requests are named by their slot."""
+
+    on_choice: Callable[[int, OwnEngine, dict[int, float] | None, float], None] | None = None
+    """An observer of slot, chosen engine, the bids of several engines, and time. It is no part of the state."""
 
     def __init__(self, providers: OwnEngines, guard: Autoscaler) -> None:
         self.own_engines = self.providers = providers  # `providers` and `guard` are the released names
@@ -139,11 +142,18 @@ class Placement:
 
     def choose(self, r: int, now: float) -> OwnEngine:
         """Give a request that no engine holds to the one with the lowest quote."""
-        if len(self.engines) == 1:
-            return self.engines[0]
-        record = self.world.request[r]
-        self._at[r] = self.own_engines.choose(record, self.able_for(r), now, for_peer=record.origin != SELF)
-        return self._at[r]
+        if len(self.engines) > 1:
+            return self._compare(r, self.able_for(r), now, for_peer=self.world.request[r].origin != SELF)
+        if self.on_choice:
+            self.on_choice(r, self.engines[0], None, now)
+        return self.engines[0]
+
+    def _compare(self, r: int, able: Sequence[OwnEngine], now: float, *, for_peer: bool = False) -> OwnEngine:
+        bids: dict[int, float] = {}
+        engine = self._at[r] = self.own_engines.choose(self.world.request[r], able, now, for_peer=for_peer, bids=bids)
+        if self.on_choice:
+            self.on_choice(r, engine, bids, now)
+        return engine
 
     def choose_among(self, r: int, engines: Sequence[int], now: float) -> OwnEngine:
         """Likewise for a new request, which only `engines` can execute; none = all."""
@@ -180,7 +190,7 @@ class Placement:
     def move(self, r: int, able: Sequence[OwnEngine], now: float) -> None:
         """Start a request that no engine holds on one of `able`, past its queue."""
         record = self.world.request[r]
-        engine = self._at[r] = self.own_engines.choose(record, able, now)
+        engine = self._compare(r, able, now)
         engine.node.tier_running[record.tier] += 1
         engine_model.expect_start(engine.load.record, engine.load.profile, record)
         send(self.world, 0, now, protocol.START, r, SELF)

@@ -163,7 +163,10 @@ def dump(root: object) -> list[Any]:
             return [[refer(key), refer(value)] for key, value in one.items()]
         if isinstance(one, (list, tuple, deque)):
             return [refer(value) for value in one]
-        return {name: refer(getattr(one, name)) for name in getattr(one, "__slots__", None) or vars(one)}
+        names = getattr(one, "__slots__", None) or vars(one)
+        if isinstance(one, Placement):
+            names = [name for name in names if name != "on_choice"]
+        return {name: refer(getattr(one, name)) for name in names}
 
     refer(root)
     return [[type(one).__name__, content(one)] for one in objects]  # the list grows meanwhile

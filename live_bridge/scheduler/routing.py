@@ -11,7 +11,7 @@ from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.tables import SELF, FairQueue, PeerTable, drop_late, push_fairly
 from wwwserve.market import capacity, forecast, membership, pacing, payment, protocol, provider, quotes, saturation, selection
 from wwwserve.market.action import TIERS
-from wwwserve.market.queues import MARKET, NONE, OFFERED, QUEUED, REMOTE, RETURNING, RUNNING, next_uniform
+from wwwserve.market.queues import MARKET, NONE, OFFERED, QUEUED, REMOTE, RETURNING, RUNNING, Request, next_uniform
 from wwwserve.market.tables import World
 
 NO_PROVIDER = "no peer that serves this model accepts such work now"
@@ -58,7 +58,7 @@ class MarketRouter:
             self.autoscaler.record_arrival(self.own_engines.able(event.engines), record)
         if self.own_engines.is_single:
             self._record_demand(self.node, event)
-            protocol.receive_request(self.world, SELF, r, now)
+            protocol.receive_request(self.placement.choose(r, now).world, SELF, r, now)
             return self._queued(r, now)
         origin = self.own_engines.origin(self.own_engines.able(event.engines)).node
         self._record_demand(origin, event)
@@ -290,8 +290,7 @@ class PeerOnlyRouter:
         """Return the position of the live candidate with the lowest quote for such a request, or NONE."""
         w, record, quoted = self.world, self.world.request[r], self.quoted.get(r, {})
         costs = {
-            index: quotes.believed_cost(w.reputation[index], quoted[index], record.bidder_offers[slot], now)
-            + quotes.purchase_weight(self.node) * _in_misses(self.world, record.ask[slot])
+            index: believed_total(w, record, slot, quoted[index], record.bidder_offers[slot], now)
             for slot, index in enumerate(record.bidder[: record.bidders])
             if index in quoted and index in candidates and w.row[index].status == membership.ALIVE
         }
@@ -330,6 +329,12 @@ class PeerOnlyRouter:
         record.excluded[len(asked)] = candidates[drawn]
         record.excluded_count += 1
         return [on.SendOffer(self.requests.ids[r], self.peers.ids[candidates[drawn]], self.requests.price(r))]
+
+
+def believed_total(world: World, record: Request, slot: int, quote: float, offers_then: int, now: float) -> float:
+    """Return what the origin makes of a bidder's quote and price (misses), as `protocol._take_cheapest` does."""
+    believed = quotes.believed_cost(world.reputation[record.bidder[slot]], quote, offers_then, now)
+    return believed + quotes.purchase_weight(world.node[SELF]) * _in_misses(world, record.ask[slot])
 
 
 def _in_misses(world: World, price: float) -> float:

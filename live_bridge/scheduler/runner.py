@@ -12,6 +12,7 @@ from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import to_json
+from live_bridge.scheduler.recorder import Recorder
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.view import SchedulerView
 from wwwserve.market.profile import MAX_BATCH
@@ -35,6 +36,7 @@ class SchedulerRunner:
         self.me = scheduler.config.me
         self.clock = clock
         self.jobs: dict[str, InFlightRequest] = {}
+        self.recorder = Recorder(scheduler, self.jobs)
         self.before_admission: Callable[[], None] = lambda: None
         """Called before held requests are considered again, to report fresh measurements."""
         self._log = log
@@ -89,6 +91,10 @@ class SchedulerRunner:
         finally:
             logged = None if commands is None else [*map(to_json, commands)]
             self._log.write([now, to_json(event), logged])
+        try:
+            self.recorder.handled(event, commands, now)
+        except Exception as error:  # noqa: BLE001 - requests wait for the commands
+            self._failed(error)
         for command in commands:
             try:
                 self._handlers[type(command)](command)

@@ -17,6 +17,7 @@ from wwwserve.market.engine_model import decode_s
 from wwwserve.market.membership import Member
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.provider import REFERENCE_BATCH, RELEASED, SERVING, has_place
+from wwwserve.market.quote_function import QuoteFunction
 
 
 class Balance(NamedTuple):
@@ -190,6 +191,14 @@ class SchedulerView:
         values = [0.0] * OBSERVATION_SIZE
         protocol.observe(self._scheduler.world, SELF, now, values, [0] * MASK_SIZE)
         return values
+
+    def quote(self) -> QuoteFunction:
+        quoter = self._scheduler.world.quoter[SELF]
+        return QuoteFunction(tuple(quoter.weights), quoter.function or None)
+
+    def forces_formula(self, peer: str) -> bool:
+        """Whether this node has a quote by tier, and the peer had none when it last quoted."""
+        return self.is_news_of_quote(peer, is_learned=True)
 
     def has_learned_quote(self) -> bool:
         return bool(self._scheduler.world.quoter[SELF].is_learned)

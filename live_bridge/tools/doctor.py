@@ -487,7 +487,8 @@ class Doctor:
             raise UserError(f"{difference}; send the node SIGHUP")
         if status["actions"] and status["controller"] != deployment.policy.controller:
             raise UserError(f"{version} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
-        return f"the node follows {version}{_caveats([*warnings, status.get('policy_inputs', {}).get('warning')])}"
+        observed = status.get("policy_inputs", {}).get("warning"), *status.get("quote", {}).get("warnings", ())
+        return f"the node follows {version}{_caveats([*warnings, *observed])}"
 
     async def reserve(self) -> str:
         """Compare the trained reserve on disk with the one that the node runs."""

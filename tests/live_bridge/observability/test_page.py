@@ -769,3 +769,19 @@ def test_a_lasting_error_of_a_forecast_is_shown_with_its_fix(browser):
         assert await page.inner_text("#forecast-errors") == "calibrate it"
 
     look(browser, scene, snapshot)
+
+
+def test_a_request_is_explained_as_text_and_stays_while_others_end(browser):
+    odd = "<img src=x>"
+    request = dict.fromkeys(("id", "client_id", "executor", "executor_name", "model", "explanation", "outcome"), odd)
+    request |= {"candidates": [{"name": odd, "reply": odd, "total": 0.25}], "engines": [], "earlier": [], "failures": []}
+
+    async def scene(page, feed, _):
+        await page.click("#requests button")
+        feed.publish(small() | {"now_s": 101.0, "requests": []})
+        await until(page, "now.now_s === 101")
+        assert f"Forwarded to {odd}" in await page.inner_text("#why")
+        assert await page.inner_text("#requests button") == odd
+        assert await page.locator("#recent img").count() == 0
+
+    look(browser, scene, small() | {"requests": [request]})

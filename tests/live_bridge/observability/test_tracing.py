@@ -87,6 +87,7 @@ async def test_a_request_and_its_execution_are_spans_between_client_and_engine(t
         for at in (0, 1):
             content = traces.attributes(at)
             assert (content["gen_ai.request.model"], content["gen_ai.usage.output_tokens"]) == ("stub", 5)
+        assert (content["wwwserve.request.reason"], content["wwwserve.request.output_tokens"]) == ("no_peer", 5)
         assert b"secret" not in traces.raw
 
 

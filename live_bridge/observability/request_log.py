@@ -1,0 +1,147 @@
+"""The records of recent requests, and their reports for GET /requests, the dashboard and spans. Words are made only on demand."""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import asdict
+from itertools import chain, count, islice
+from typing import Any
+
+from live_bridge.execution.attempt import Executor
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.record import MAX_ID_BYTES, NO_QUOTE, Candidate, Decision, RequestRecord
+from live_bridge.execution.request import MOST_TOKENS
+from live_bridge.http.types import Request, header_of
+from live_bridge.observability.metrics import NodeMetrics
+from live_bridge.observability.reasons import NEEDS_PEER, QUOTE, QUOTES, REASONS, look_up
+from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
+from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.quote_function import Kind
+
+MAX_RECORDS = 1000
+"""Of requests that have ended."""
+MAX_REPORTS = 20
+
+
+class RequestLog:
+    def __init__(self, runner: SchedulerRunner, metrics: NodeMetrics, name_of: Callable[[str], str]) -> None:
+        self.engine_name: Callable[[int], str] = str
+        self._runner = runner
+        self._metrics = metrics
+        self._name_of = name_of
+        self._ended: deque[RequestRecord] = deque(maxlen=MAX_RECORDS)
+        self._unscheduled = count(1)
+
+    def begin(self, job: InFlightRequest, request: Request, model: str) -> None:
+        facts = job.facts
+        self._runner.recorder.open[job.id] = RequestRecord(
+            job.id, _client_id(request), job.path, job.arrived_s, model, facts.tier, job.expected_prompt, facts.forecast
+        )
+
+    def end(self, job: InFlightRequest, outcome: str, latency_s: float) -> None:
+        if record := self._runner.recorder.open.pop(job.id, None):
+            record.update(job)
+            record.outcome = outcome
+            record.latency_s = latency_s
+            self._ended.append(record)
+            self._metrics.quote_used(record.choice.quote if record.choice and record.quote == NO_QUOTE else record.quote)
+
+    def add_unscheduled(self, request: Request, reason: str, outcome: str, latency_s: float = 0.0) -> RequestRecord:
+        """Record a request that has ended without reaching the scheduler."""
+        arrived_s = self._runner.clock.now() - latency_s
+        name = f"unscheduled.{next(self._unscheduled)}"
+        record = RequestRecord(name, _client_id(request), request.path, arrived_s, outcome=outcome, latency_s=latency_s)
+        record.add(Decision(arrived_s, reason))
+        self._ended.append(record)
+        return record
+
+    def latest(self) -> list[dict[str, Any]]:
+        """Report the requests that have ended last, the newest first."""
+        return [self._report(record) for record in islice(reversed(self._ended), MAX_REPORTS)]
+
+    def find(self, wanted: bytes) -> list[dict[str, Any]]:
+        """Report the requests with this id, the newest first. The node's own id precedes any client's copy of it."""
+        name, client_id = wanted.decode(errors="replace").removesuffix(DUPLICATE_SUFFIX), wanted[:MAX_ID_BYTES]
+        records = chain(reversed(self._runner.recorder.open.values()), reversed(self._ended))
+        matches = [record for record in records if record.id == name or record.client_id == client_id]
+        return [self._report(record) for record in sorted(matches, key=lambda record: record.id != name)[:MAX_REPORTS]]
+
+    def report_of(self, job: InFlightRequest) -> dict[str, Any]:
+        """Report a request in flight, with its latency so far."""
+        return self._report(self._runner.recorder.open[job.id]) | {"latency_s": self._runner.clock.now() - job.arrived_s}
+
+    def _report(self, record: RequestRecord) -> dict[str, Any]:
+        if job := self._runner.jobs.get(record.id):
+            record.update(job)
+        last = record.last
+        choice = record.choice if isinstance(record.executor, int) else None
+        why = self._explain(last, record.own_latency_s)
+        if choice:
+            why["explanation"] += f" {REASONS[choice.reason].text}"
+            if last.reason == "no_peer":
+                why |= _verdict(choice.reason, choice.quote)
+        if record.is_answered_by_duplicate:
+            why["explanation"] += " Its duplicate in a duel answered first."
+        forecast_s = record.own_latency_s
+        if isinstance(record.executor, str):
+            forecast_s = last.peers.get(record.executor, Candidate()).forecast_latency_s
+        return {
+            "id": record.id,
+            "client_id": record.client_id.decode(errors="replace") or None,
+            "path": record.path,
+            "model": record.model or None,
+            "tier": None if record.tier is None else TIER_NAMES[record.tier],
+            "arrived_s": record.arrived_s,
+            "outcome": record.outcome,
+            **self._place(record.executor),
+            "forecast_prompt_tokens": record.forecast_prompt_tokens or None,
+            "forecast_output_tokens": record.forecast_output_tokens or None,
+            "forecast_latency_s": forecast_s,
+            "prompt_tokens": _count(record.prompt_tokens),
+            "output_tokens": _count(record.output_tokens),
+            "latency_s": record.latency_s,
+            **why,
+            "engines": [{"engine": self.engine_name(index), "quote": bid} for index, bid in choice.bids.items()] if choice else [],
+            "earlier": [self._explain(decision, None) for decision in record.decisions[:-1]],
+            "failures": [one._asdict() | self._place(one.executor) for one in record.failures],
+        }
+
+    def _place(self, executor: Executor | None) -> dict[str, str | None]:
+        node = self._runner.me if isinstance(executor, int) else executor
+        engine = self.engine_name(executor) if isinstance(executor, int) else None
+        return {"executor": node, "executor_name": node and self._name_of(node), "engine": engine}
+
+    def _explain(self, decision: Decision, own_latency_s: float | None) -> dict[str, Any]:
+        sentences = [NEEDS_PEER.get(decision.needs_peer), look_up(decision.reason)[1].text]
+        if lacking := ", ".join(self._name_of(peer) for peer, one in decision.peers.items() if one.lacks_learned_quote):
+            if decision.quote == Kind.BY_TIER:
+                sentences.append(f"The node did not know yet that the learned quote is missing at {lacking}.")
+            else:
+                sentences.append(f"The formula replaced the learned quote, which was missing at {lacking}.")
+        candidates = dict(decision.peers)
+        if decision.own_total is not None:
+            candidates = {self._runner.me: Candidate(total=decision.own_total, forecast_latency_s=own_latency_s)} | candidates
+        return {
+            "decided_s": decision.at_s,
+            **_verdict(decision.reason, decision.quote),
+            "explanation": " ".join(filter(None, sentences)),
+            "candidates": [{"node": node, "name": self._name_of(node), **asdict(one)} for node, one in candidates.items()],
+        }
+
+
+def _verdict(reason: str, quote: str) -> dict[str, str | None]:
+    key, (decided_by, _, limit) = look_up(reason)
+    return {
+        "reason": key,
+        "decided_by": QUOTES[quote] if decided_by == QUOTE else decided_by,
+        "limit": limit,
+        "quote": None if quote == NO_QUOTE else str(quote),
+    }
+
+
+def _count(tokens: int) -> int | None:
+    return tokens if 0 < tokens <= MOST_TOKENS else None  # a peer can claim any number
+
+
+def _client_id(request: Request) -> bytes:
+    return (header_of(request.headers, b"x-request-id") or b"")[:MAX_ID_BYTES]
