@@ -346,6 +346,7 @@ def _state(content: dict[str, Any]) -> NodeState:
     rest = {name: dict(content[name]) for name in ("counters", "totals", "actions")}
     if (trade := content.get("trade")) and trade["payment"]:
         rest["counters"] |= {"sales": trade["sales"], "revenue_micro": round(trade["earned"] * MICRO)}
+    rest["counters"] |= {f"quote.{kind}": count for kind, count in content.get("quote", {}).get("requests", {}).items() if count}
     state = NodeState(content["id"], content["name"], balances, rest["counters"], rest["totals"], rest["actions"])
     if not content.get("engines"):
         return state

@@ -154,7 +154,7 @@ def _set_up(args: argparse.Namespace) -> Experiment:
 def _split_settings(args: argparse.Namespace) -> tuple[list[str], FineTuning]:
     """Return the settings of the runs, and those of the fine-tuning."""
     fine_tuning.check_packages()
-    training = [setting for setting in args.settings if setting.lstrip("+").startswith("agents.")]
+    training = [setting for setting in args.settings if setting.lstrip("+").startswith(("agents.", "quote_search."))]
     settings = [setting for setting in args.settings if setting not in training]
     if not any(setting.startswith(("env.limits.reserve=", "node.capacity.reserve=")) for setting in settings):
         settings.append(f"env.limits.reserve={FALLBACK}")
@@ -172,6 +172,8 @@ def _check_options(args: argparse.Namespace) -> None:
         raise ConfigError(f"command line: --training-seed must be between 0 and {fine_tuning.MAX_SEED}, got {args.training_seed}")
     if args.training_seed and not args.fine_tune:
         raise ConfigError("command line: --training-seed has no effect without --fine-tune; add that, or leave out the seed")
+    if not args.fine_tune and (search := [setting for setting in args.settings if setting.startswith("quote_search.")]):
+        raise ConfigError(f"command line: {search[0]} has no effect without --fine-tune; add that, or leave out the setting")
     if args.urls and (args.nodes or args.python or args.vllm_args):
         raise ConfigError("command line: --nodes, --python and --vllm-args are for --model; leave them out with --urls")
     if args.engine == "paced" and args.profiles is None:

@@ -37,7 +37,7 @@ _TARGET_KEYS = "env.limits.target_attainment=", "node.capacity.target_attainment
 
 @dataclass(frozen=True)
 class FineTuning:
-    settings: Sequence[str] = ()  # agents.KEY=VALUE, as for `wwwserve train`
+    settings: Sequence[str] = ()  # agents.KEY=VALUE and quote_search.KEY=VALUE, as for `wwwserve train`
     uses_wandb: bool = False
     seed: int = 0
 

@@ -6,7 +6,7 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -19,8 +19,9 @@ from live_bridge.engine.log_files import last_lines
 from live_bridge.errors import UserError
 from live_bridge.tools.check import demand, sizing
 from live_bridge.tools.check.experiment import Experiment
-from wwwserve.agents.policies.registry import CARD_FILE, read_card
+from wwwserve.agents.policies.registry import CARD_FILE, quote_on, read_card
 from wwwserve.conf import ConfigError
+from wwwserve.market.quote_function import Kind
 from wwwserve.packages import install_command
 from wwwserve.reserve_model import FALLBACK
 
@@ -89,7 +90,7 @@ async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Pa
     settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
     # A check measures the welfare of all providers, so they learn to cooperate. Many peers at full weight add too much noise.
     settings["agents.peer_weight"] = 1.0 if len(profiles) <= 4 else 0.7
-    settings |= {"agents.steps": steps, "agents.heads": "null", "quote_search.share": 0}  # as in the published check
+    settings |= {"agents.steps": steps, "agents.heads": "null", "quote_search.share": 0}  # no search unless asked for
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
     settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
     return [f"{key}={value}" for key, value in settings.items()]
@@ -111,12 +112,16 @@ async def train(experiment: Experiment, profiles: Sequence[str], folder: Path) -
     scores = await _scores(experiment, profiles, candidates, folder)
     best = candidates[np.argmax(scores)]
     shutil.copytree(best / NAME, folder / NAME, dirs_exist_ok=True)
-    agents = _replace_advice(folder / NAME)["config"]["agents"]
+    card = _replace_advice(folder / NAME)
+    agents = card["config"]["agents"]
     wandb_ids = [file.stem.removeprefix("run-") for file in sorted(best.glob("wandb/*run-*/run-*.wandb"))]
     return {
         "start": agents["warm_start"],
         "steps": agents["steps"],
         "scores": scores,
+        "quote": str(quote_on(card).kind),
+        "quote_share": (card["config"].get("quote_search") or {}).get("share") or 0,
+        "quote_steps": card.get("training", {}).get("quote_steps", 0),
         "wall_s": time.monotonic() - begun_s,
         "wandb_group": group,
         "wandb_run": wandb_ids[-1] if wandb_ids else None,
@@ -152,6 +157,18 @@ def choice_note(scores: Sequence[float]) -> str:
         f"The policy is the best of {len(scores)} candidates, which scored {listed} on other simulated episodes. "
         "A score is the mean gain over always on, minus its standard deviation."
     )
+
+
+def quote_note(training: Mapping[str, Any]) -> str:
+    """Say which quote the result of `train` has; empty for one that an earlier release has stored."""
+    if "quote" not in training:
+        return ""
+    has = "quotes by the formula" if training["quote"] == Kind.FORMULA else f"has a learned quote ({training['quote']})"
+    if not training["quote_share"]:
+        return f"The policy {has}. No quote was searched; quote_search.share=1 adds a search."
+    if not training["quote_steps"]:
+        return f"The policy {has}: the quote search was too short, or found no better one. The candidates' train.log says which."
+    return f"The policy {has}, after a quote search of {training['quote_steps']:,} agent-steps."
 
 
 def _replace_advice(policy: Path) -> dict[str, Any]:

@@ -36,7 +36,7 @@ async def fine_tune(experiment: Experiment, profiles: Sequence[str], start_s: fl
     wall_s = result["wall_s"]
     rent = wall_s / 3600 * sum(experiment.costs_per_hour)
     print(f"Fine-tuning {result['start']} took {wall_s / 60:.1f} minutes, or ${rent:,.2f} of rent; the plan includes both.")
-    print(fine_tuning.choice_note(result["scores"]), flush=True)
+    print(fine_tuning.choice_note(result["scores"]), fine_tuning.quote_note(result), flush=True)
     return fine_tuning.after_training(experiment, experiment.folder / result["folder"], wall_s), result | {"dollars": rent}
 
 

@@ -191,6 +191,7 @@ class Steps:
             "simulated": simulated,
             "starts_by": _by_decider(live.result, "starts_by."),
             "releases_by": _by_decider(live.result, "releases_by."),
+            "quotes": _by_decider(live.result, "quote."),
             "learned_share": mean(live.result.counters.get("learned_reserve_s", [0])) / episode.horizon_s,
             "history_s": (getattr(episode.places[0], "history", None) or {}).get("history_s", 0.0),
             "failures": Counter(outcome.why for outcome in live.outcomes if outcome.why),

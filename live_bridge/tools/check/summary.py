@@ -12,12 +12,13 @@ from numpy.typing import NDArray
 
 from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
 from live_bridge.tools.behaviour import EntryDifference
-from live_bridge.tools.check.fine_tuning import NAME, choice_note
+from live_bridge.tools.check.fine_tuning import NAME, choice_note, quote_note
 from live_bridge.tools.check.planning import reserve_alone_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT, disturbances
 from live_bridge.tools.metric_diff import BOUNDS, ELASTIC_BOUNDS
+from wwwserve.market.quote_function import Kind
 
 ROLES, WORLDS = ("policy", "baseline"), ("real", "simulated")
 METRICS = {
@@ -150,6 +151,14 @@ class Summary:
             )
             if "scores" in training:
                 yield choice_note(training["scores"])
+            if note := quote_note(training):
+                yield note
+        quotes = sum((Counter(run.get("quotes", {})) for run in self.runs if run["role"] == "policy"), Counter[str]())
+        if learned := sum(quotes[kind] for kind in Kind if kind.has_weights):
+            yield (
+                f"Of {quotes.total():,} requests on the policy's nodes, {learned:,} were compared by its learned quote, "
+                f"and {quotes[Kind.FORMULA]:,} by the formula."
+            )
 
     @property
     def mispredictions(self) -> list[str]:

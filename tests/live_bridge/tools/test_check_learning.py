@@ -5,7 +5,7 @@ import json
 import re
 import sys
 from dataclasses import replace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import numpy as np
 import pytest
@@ -15,6 +15,7 @@ from benchmarks.live.report import check_tables
 from live_bridge import cli
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import fine_tuning, planning, report, sizing
+from live_bridge.tools.check.cli import _split_settings
 from live_bridge.tools.check.experiment import FineTuning
 from live_bridge.tools.check.power import CONTROL_LEVEL, verdicts
 from live_bridge.tools.check.steps import Steps
@@ -158,3 +159,17 @@ def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     logs = [file.read_bytes() for file in out.glob("**/offline-run-*/*.wandb")]
     assert len(logs) == fine_tuning.CANDIDATES + 1 and all(training["wandb_group"].encode() in log for log in logs)
     assert sum(training["wandb_run"].encode() in log for log in logs) == 2
+
+
+def test_settings_of_the_quote_search_go_to_the_training():
+    args = Mock(settings=["quote_search.share=1", "market.duel_rate=0"], policy=None)
+    settings, tuning = _split_settings(args)
+    assert tuning.settings == ["quote_search.share=1"] and "quote_search.share=1" not in settings
+
+
+def test_the_report_counts_the_requests_that_the_learned_quote_compared_on_nodes():
+    summary = summary_of([10, 11])
+    assert "learned quote" not in report.html(summary)
+    for run in summary.runs:
+        run["quotes"] = {"by_tier": 7, "none": 3}
+    assert "14 were compared by its learned quote" in report.html(summary)
