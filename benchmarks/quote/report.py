@@ -12,6 +12,7 @@ from wwwserve.agents.evaluation.plots import BLUE
 from wwwserve.agents.evaluation.statistics import Array, cell
 
 ROUTER = "ppo_router"
+TRAINED = "python train.py"
 CONSTANT = "constant:4-1-0-1"
 OTHER_RULES = {
     NODE_RULE: f"best rule that a node can run, `{NODE_RULE}`",
@@ -78,6 +79,24 @@ def as_served(results: Found) -> str:
             other = metrics_of(results, f"served {name}", reserve)
             rows.append([f"`{name}`", reserve, *format_means(other), _lead(own, other)])
     return markdown(["as served", "reserve", "attainment", "GPU cost", "welfare", "lead of the first row"], rows)
+
+
+def served_table(results: Found) -> str:
+    """Take the results of `python -m benchmarks.quote.served`."""
+    scores = {
+        (row["policy"], row["has_learned_quote"], row["reserve"]): {key: np.array([one]) for key, one in row["scores"].items()}
+        for row in results["rows"]
+    }
+    rule = scores[NODE_RULE, False, "fallback"]
+    rows = []
+    for (policy, has_learned_quote, reserve), own in scores.items():
+        plain = scores.get((policy, False, reserve)) if has_learned_quote else None
+        labels = f"`{policy}`", "learned quote" if has_learned_quote else "formula", f"`reserve={reserve}`" if reserve else "none"
+        leads = _lead(own, rule) if reserve and own is not rule else "", _lead(own, plain) if plain else ""
+        rows.append([*labels, *format_means(own), *leads])
+    return markdown(
+        ["policy", "quote", "limits", "attainment", "GPU cost", "welfare", "lead over the rule", "added by the quote"], rows
+    )
 
 
 def harm(results: Found) -> str:
