@@ -277,7 +277,7 @@ def play_episodes(
         if on_step is not None:
             on_step()
     for party in uninstalled:  # a user's next loop is in another market
-        party.lacks_market = True
+        vars(party)["lacks_market"] = True
     return trajectory
 
 

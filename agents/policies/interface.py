@@ -2,7 +2,7 @@
 
 import copy
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol, Self
 
 import numpy as np
@@ -71,13 +71,19 @@ class NeedsMarket(Protocol):
 def warn_without_market(policy: NeedsMarket) -> None:
     """Warn once that a policy plays without its quotes."""
     if policy.lacks_market:
-        policy.lacks_market = False
+        vars(policy)["lacks_market"] = False  # a user's class may be frozen
         name = getattr(policy, "name", type(policy).__name__)
         warnings.warn(
             f"{name}: in a market with quotes, act() alone scores less than in evaluate, since the policy also decides "
             "how providers quote; call install(env) of the loaded policy before env.reset(), or use wwwserve.play(policy, env)",
             stacklevel=3,
         )
+
+
+def warn_and_act(policy: Any, act: Callable[..., Actions], *args: Any, **kwargs: Any) -> Actions:
+    """Stand in for the `act` of a policy that knows nothing of its quote."""
+    warn_without_market(policy)
+    return act(*args, **kwargs)
 
 
 def head_count(observation: np.ndarray) -> int:

@@ -4,6 +4,7 @@ import copy
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -13,7 +14,7 @@ from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, 
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
-from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, warn_and_act
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
 from wwwserve.conf.validation import warn_once
@@ -77,18 +78,35 @@ class LoadedPolicy:
     def expect_market(self, *, expects: bool) -> None:
         """Turn that warning on or off."""
         for party in self._parties():
-            if hasattr(party, "lacks_market"):
-                party.lacks_market = expects
+            if expects:
+                _expect_market(party, self.name)
+            elif hasattr(party, "lacks_market"):
+                vars(party)["lacks_market"] = False
 
     def install(self, market: Any) -> None:
-        """Prepare a batch or an environment for this policy: who controls each provider, and how it quotes."""
-        if not hasattr(market, "set_controller"):
-            env = market.unwrapped
-            if hasattr(env, "provider"):  # wwwserve/provider, whose other providers have their own policy
-                self.adapt(env.market.batch.terms)
-                env.market.batch.set_quote(self.quote, [env.provider])
-                return
-            market = getattr(env, "own_batch", env.batch)
+        """Prepare a batch or an environment for this policy: who controls each provider, and how it quotes.
+
+        errors   TypeError if its markets are out of reach, such as in other processes
+        """
+        env = getattr(market, "unwrapped", market)
+        if hasattr(market, "set_controller"):
+            self._install_in_batch(market)
+        elif hasattr(env, "provider"):  # wwwserve/provider, whose other providers have their own policy
+            self.adapt(env.market.batch.terms)
+            self.attach(env.market.batch)
+            env.market.batch.set_quote(self.quote, [env.provider])
+        elif hasattr(env, "batch"):
+            self.install(getattr(env, "own_batch", env.batch))
+        elif parts := getattr(env, "envs", None) or getattr(env, "batches", None):  # a vector of environments, or a mixture
+            for part in parts:
+                self.install(part)
+        else:
+            raise TypeError(
+                f"{self.name}: install needs a batch or an environment of this process, got {type(env).__name__}; "
+                "call it in the function that makes each environment"
+            )
+
+    def _install_in_batch(self, market: "BatchedMarket") -> None:
         self._check_front_door(market)
         self._seat(market.providers)
         parties = self._parties()
@@ -181,6 +199,15 @@ class LoadedPolicy:
     def _seat(self, providers: int) -> None:
         if isinstance(self.policy, Lineup):
             self.policy.seat(providers)
+
+
+def _expect_market(policy: Policy, name: str) -> None:
+    if not hasattr(policy, "__dict__"):  # a class with slots
+        warn_once(f"{name}: in your own loop, its quote applies only after install(env) of the loaded policy")
+        return
+    vars(policy)["lacks_market"] = True
+    if type(policy).act not in (ConstantPolicy.act, OnnxPolicy.act):  # these warn by themselves
+        vars(policy)["act"] = partial(warn_and_act, policy, policy.act)
 
 
 def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:

@@ -10,6 +10,7 @@ from wwwserve.agents.policies.policy import UniformPolicy, load
 from wwwserve.agents.training.levels import IMPOSSIBLE
 from wwwserve.agents.training.settings import Imitation
 from wwwserve.agents.training.whitening import whitened
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.market.action import head_sizes
 from wwwserve.market.observation import AT
@@ -29,6 +30,8 @@ def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, 
     teacher, explorer, random = load(name, seed=seed), UniformPolicy(seed), np.random.default_rng(seed)
     teacher.adapt(market.terms)
     teacher.attach(market)
+    if teacher.has_learned_quote and market.terms.quote_peers:
+        warn_once(f"agents.imitation.teachers: {name} teaches only its levels; its quote needs quote_search.start={name}")
     teacher.player.reset(market.scenario.decision_interval_s)
     market.reset(seed)
     reward, rows, seen, chosen, allowed = 0.0, market.rewards.size, [], [], []

@@ -44,8 +44,8 @@ class League:
                 opponent.adapt(market.terms)
                 opponent.attach(market)
                 opponent.player.reset(market.scenario.decision_interval_s)
-            elif hasattr(opponent.policy, "lacks_market"):
-                opponent.policy.lacks_market = False  # a user's own market has no quotes
+            else:
+                opponent.expect_market(expects=False)  # a user's own market has no quotes
             if opponent.quote.kind is not Kind.FORMULA:
                 warn_once(f"agents.league.pool: the quote function of {opponent.name} has no effect; opponents use the learner's")
         self.snapshots: list[nn.Module] = []

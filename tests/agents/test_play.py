@@ -1,7 +1,11 @@
 """A loop over the PettingZoo environment reproduces `evaluate`: every policy, in any episode."""
 
+import copy
+import pickle
+from dataclasses import dataclass
 from typing import Any
 
+import gymnasium
 import numpy as np
 import pytest
 
@@ -9,6 +13,8 @@ import wwwserve
 from wwwserve import market_v1, market_v2
 from wwwserve.agents.evaluation import episodes
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS, trained
+from wwwserve.envs.gym import MarketVectorEnv
+from wwwserve.envs.mixture import Mixture
 
 SEED = 4_000_000
 SHORT = ["env.horizon_s=300", "env.arrivals_until_s=300", "env.providers.0.demand.schedule=[[300,1,2]]"]
@@ -116,3 +122,46 @@ def test_a_loop_over_agents_with_an_installed_policy_earns_what_play_does() -> N
         total += reward
         env.step(None if is_over else router.policy.act(seen["observation"][None], seen["action_mask"][None])[0])
     assert total == pytest.approx(expected)
+
+
+@dataclass(frozen=True)
+class Idle:
+    def reset(self, decision_interval_s: float) -> None:
+        pass
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> np.ndarray:
+        return np.zeros((len(observation), 3), np.int64)
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_a_users_class_and_each_copy_warn_once_without_its_quote() -> None:
+    own = wwwserve.load(f"{__name__}:Idle+examples.own_quote:quote").policy
+    for policy in copy.deepcopy(own), pickle.loads(pickle.dumps(own)), own:
+        with pytest.warns(UserWarning, match=r"install\(env\)"):
+            policy.act(np.zeros((1, 106)), None)
+        assert isinstance(policy, Idle) and policy.act(np.zeros((2, 106)), mask=None).shape == (2, 3)
+
+
+def test_an_installed_quote_reaches_every_market_of_a_vector_and_outlasts_a_reset() -> None:
+    from stable_baselines3.common.vec_env import DummyVecEnv, VecMonitor
+
+    from wwwserve.envs.sb3 import MarketVecEnv
+
+    router = wwwserve.load("ppo_router")
+    simulation = wwwserve.configure(episodes.Settings, ["env=tiny", "market=open"], "evaluate")
+    batches = [simulation.batch(seed=0) for _ in range(4)]
+    singles = [gymnasium.make("wwwserve/provider-v4", scenario="tiny", provider=1) for _ in range(3)]
+    for env in (
+        MarketVectorEnv(batches[0]),
+        VecMonitor(MarketVecEnv(batches[1])),
+        MarketVecEnv(Mixture(batches[2:])),
+        singles[0],
+        gymnasium.vector.SyncVectorEnv([lambda: singles[1]]),
+        VecMonitor(DummyVecEnv([lambda: singles[2]])),
+    ):
+        router.install(env)
+        env.reset()
+    assert all(batch.records.quoter["is_learned"].all() for batch in batches)
+    assert [np.flatnonzero(env.unwrapped.market.batch.records.quoter["is_learned"]).tolist() for env in singles] == [[1]] * 3
+    with pytest.raises(TypeError, match="the function that makes each environment"):
+        router.install(gymnasium.Env())
