@@ -26,8 +26,9 @@ from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
 from benchmarks.served import report as served
-from wwwserve.agents.benchmark.reports import REPORTS, markdown
+from wwwserve.agents.benchmark.reports import REPORTS, markdown, with_quote_note
 from wwwserve.agents.evaluation.statistics import cell
+from wwwserve.agents.policies.registry import has_quote_weights
 
 PAGES = (
     *(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game", "games")),
@@ -124,6 +125,14 @@ def excerpt(text: str, rows: str, without: Collection[str]) -> str:
     columns = [index for index, head in enumerate(heads) if head not in without]
     shown = [[row[index] for index in columns] for row in body if re.search(rows, " ".join(row))]
     return text.replace("\n".join(lines), markdown([heads[index] for index in columns], shown))
+
+
+def with_learned_quote(text: str, benchmark_name: str | None) -> list[str]:
+    """Find such policies in a table, by the entries of its benchmark or else by their cards."""
+    names = [name for line in text.splitlines() if line.startswith("|") for name in re.findall(r"`([^`]+)`", line)]
+    if benchmark_name is None:
+        return list(filter(has_quote_weights, names))
+    return [name for result in benchmark(benchmark_name).values() for name in result.with_learned_quote if name in names]
 
 
 WRITERS: dict[str, Callable[[], str]] = {
@@ -226,6 +235,8 @@ def fill(page: str) -> str:
             text = TABLES[kind](kept(name)) if name else WRITERS[kind]()
         if selection := EXCERPTS.get(f"{kind}: {name}"):
             text = excerpt(text, *selection)
+        if kind not in {*quote.TABLES, "quote_nodes"}:  # these compare quotes, and name each
+            text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
         mark = match[0].partition("\n")[0]
         return f"{mark}\n{text}\n\n<!-- end -->"
 

@@ -13,7 +13,7 @@ from matplotlib.ticker import EngFormatter, MaxNLocator, PercentFormatter
 from wwwserve.agents.benchmark.entries import ALONE, PROVIDER_RULES
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
-from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
+from wwwserve.agents.evaluation.results import BEST_RULE, SCALE, quote_note
 from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, mean, on_scale
 from wwwserve.agents.policies.registry import TUNED_OPEN_RULES
 
@@ -31,6 +31,12 @@ def markdown(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     lines = [[name.ljust(first), *map(str.rjust, rest, widths)] for name, *rest in cells]
     lines.insert(1, ["-" * first, *(":".rjust(width, "-") for width in widths)])
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+
+
+def with_quote_note(table: str, names: Iterable[str]) -> str:
+    """Name the policies with a learned quote under their table."""
+    note = quote_note(f"`{name}`" for name in names)
+    return f"{table}\n\n{note}" if note else table
 
 
 def _has_scale(result: TaskResult) -> bool:

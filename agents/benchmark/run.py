@@ -39,7 +39,7 @@ from wwwserve.agents.benchmark.entries import (
     with_stored_lengths,
 )
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.results import BEST_RULE, SCALE, quote_note
+from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
@@ -142,14 +142,12 @@ def main(arguments: Sequence[str]) -> int:
         trainings = list(training_jobs(settings, threads))  # another run may have written entries meanwhile
     run_jobs("trainings", trainings, workers)
 
-    from wwwserve.agents.benchmark.reports import REPORTS
+    from wwwserve.agents.benchmark.reports import REPORTS, with_quote_note
     from wwwserve.agents.evaluation.plots import draw_figure
 
     report = REPORTS[settings.benchmark.report]
     results = scores.read(settings.folder, settings.chosen_tasks, settings.benchmark.policies)
-    table = report.table(results)
-    if note := quote_note(f"`{name}`" for result in results.values() for name in result.with_learned_quote):
-        table = f"{table}\n\n{note}"
+    table = with_quote_note(report.table(results), (name for result in results.values() for name in result.with_learned_quote))
     write_whole(settings.folder / "table.md", f"{table}\n".encode())
     print(f"{table}\n\nwrote {settings.folder / 'table.md'}")
     if settings.benchmark.report == "populations" or any(result.learners for result in results.values()):

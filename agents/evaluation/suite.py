@@ -249,6 +249,7 @@ def write_cell(path: Path, evaluation: Evaluation) -> None:
     """Write the evaluation of one policy atomically, without pickle; equal evaluations give equal bytes."""
     (played,) = evaluation.played.values()
     facts = {name: getattr(evaluation, name) for name in FACTS} | {name: getattr(played, name) for name in POLICY_FACTS}
+    facts["learned_quote"] = played.learned_quote
     arrays: dict[str, Any] = {name: getattr(played, name) for name in ARRAYS}
     arrays |= {f"{table}/{name}": column for table in TABLES for name, column in getattr(played, table).items()}
     arrays |= {"thresholds": evaluation.thresholds, "times_s": evaluation.times_s}
@@ -276,7 +277,7 @@ def read_cell(path: Path) -> Evaluation:
             **{name: facts[name] for name in FACTS},
             thresholds=stored["thresholds"],
             times_s=stored["times_s"],
-            played={facts["name"]: PolicyResult(**parts)},
+            played={facts["name"]: PolicyResult(**parts, learned_quote=facts.get("learned_quote", False))},
         )
     except (OSError, EOFError, KeyError, ValueError, zipfile.BadZipFile, zlib.error) as error:
         raise ValueError(f"{path}: is incomplete ({error}); delete it and run the suite again") from error
@@ -333,6 +334,7 @@ def _in_brief(evaluation: Evaluation, name: str, others: Sequence[str]) -> dict[
 def _entrant(evaluation: Evaluation, played: PolicyResult, groups: Mapping[str, Sequence[int]]) -> dict[str, Any]:
     return {
         **comparison(evaluation, played),
+        **({"learned_quote": True} if played.learned_quote else {}),
         "over_time": [_bin(column) for column in played.over_time.T],
         "groups": {label: _group(played, list(members)) for label, members in groups.items()},
         "wealth": {label: _time_series(played, list(members)) for label, members in groups.items()},

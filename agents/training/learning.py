@@ -66,7 +66,7 @@ def learn(
     if resumed:
         start = run.quote_search.start if run.quote_search else None
         resumed = options["resumed"] = with_exported_quote(resumed, _earlier_folder(run, folder), start)
-    warm_start_steps = _warm_start_steps(run, settings)
+    warm_start_steps, imitation_steps = _steps_before(run, settings, batch, _earlier_folder(run, folder) if resumed else None)
     if resumed and resumed.input_counts is not None and resumed.input_counts.shape == recorder.counts.shape:
         recorder.counts += resumed.input_counts.numpy()
     options["recorder"] = recorder
@@ -84,23 +84,28 @@ def learn(
     if "on_update" in options and picture:
         tracker.picture("curve/all", picture, trained.steps)
     ranges = recorder.ranges() or _exported_ranges(run, folder)
-    imitation_steps = _imitation_steps(settings, batch)
     trained = replace(trained, quote_steps=quote_steps, imitation_steps=imitation_steps, warm_start_steps=warm_start_steps)
     return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=ranges), quote
 
 
-def _warm_start_steps(run: RunSettings, settings: Learner) -> int:
-    """Count the training of the first levels, and the search of the first quote if that is another policy's."""
-    levels, quote = (folder_of(name) if name else None for name in (settings.warm_start, getattr(run.quote_search, "start", None)))
-    steps = total_steps(read_card(levels)) if levels else 0
-    return steps + (stage_steps(read_card(quote))["quote_steps"] if quote and quote != levels else 0)
-
-
-def _imitation_steps(settings: Learner, batch: TrainingBatch) -> int:
-    imitation = getattr(settings, "imitation", None)
-    if settings.warm_start or not imitation or not imitation.applies_in(batch.terms):
-        return 0
-    return int(imitation.episodes * sum(market.rewards.size * market.steps_per_episode for market in markets_of(batch)))
+def _steps_before(run: RunSettings, settings: Learner, batch: TrainingBatch, earlier: Path | None) -> tuple[int, int]:
+    """Count the agent-steps of the policies that the learner starts from or imitates, and those of the demonstrations."""
+    names, shown = [settings.warm_start], 0
+    imitation, markets = getattr(settings, "imitation", None), markets_of(batch)
+    if imitation and markets and not settings.warm_start and imitation.applies_in(batch.terms):
+        names = list(imitation.teachers)
+        trials = len(names) if len(names) > 1 else 0  # they find the best teacher
+        shown = (imitation.episodes + trials) * sum(market.rewards.size * market.steps_per_episode for market in markets)
+    cards = {folder: read_card(folder) for name in names if name and (folder := folder_of(name))}
+    exported = [file.read_bytes() for file in earlier.glob(f"[!.]*/{CARD_FILE}")] if earlier else []
+    for folder, card in cards.items():
+        if (folder / CARD_FILE).read_bytes() in exported:  # `output` has replaced it with this run's own policy
+            return stage_steps(card)["warm_start_steps"], shown
+    steps = sum(map(total_steps, cards.values()))
+    quote = folder_of(run.quote_search.start) if run.quote_search and run.quote_search.start else None
+    if quote and quote not in cards:
+        steps += stage_steps(read_card(quote))["quote_steps"]
+    return steps, shown
 
 
 def _earlier_folder(run: RunSettings, folder: Path) -> Path:

@@ -7,7 +7,7 @@ reproduce: wwwserve train env=fleets agents=ppo_fleet name=ppo_fleet_v2 env.rewa
 commit: 34ac9804dcbd58cc0e5955aa24cb50126973934d
 dirty: false
 policy_sha256: a9f917eee156035b14d7cb07ab58e349ce20dd8a97f24fdb702bbed337299e55
-training: {agent_steps: 48168960, wall_s: 2901.8}
+training: {imitation_steps: 737280, agent_steps: 48168960, wall_s: 2901.8}
 wandb: null
 seeds:
   train: 0

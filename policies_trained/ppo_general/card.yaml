@@ -8,7 +8,7 @@ reproduce: wwwserve train name=ppo_general 'mixture=[three-tiers,mix-large,mix-c
 commit: a296765b4b34c02d0e3ba475cdad4b118121da05
 dirty: false
 policy_sha256: c4e347f007d99eb5021dcea72413ed25059bcf8388f36e6b040579933875f825
-training: {agent_steps: 39936, quote_steps: 9984000, wall_s: 493.8}
+training: {warm_start_steps: 10010624, imitation_steps: 1048320, agent_steps: 39936, quote_steps: 9984000, wall_s: 493.8}
 wandb: null
 seeds:
   train: 0

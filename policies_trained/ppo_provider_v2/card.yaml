@@ -4,7 +4,7 @@ reproduce: wwwserve train preset=provider seed=2 tracking=none
 commit: d1f1175c816765d497a35ca23ed7afeb53b764a8
 dirty: false
 policy_sha256: 41d9e4aaea828b7a9f1ba39576c1b8f90e89348e3a44994f67dea322a01f2c9f
-training: {agent_steps: 3082240, wall_s: 261.2}
+training: {warm_start_steps: 42062080, imitation_steps: 1981440, agent_steps: 3082240, wall_s: 261.2}
 wandb: null
 seeds:
   train: 2

@@ -1,6 +1,7 @@
 """What training adds in a market with quotes: a cloned start, a mixture of scenarios, a learned quote function."""
 
 import pickle
+import shutil
 from dataclasses import asdict, replace
 from unittest.mock import Mock
 
@@ -19,7 +20,7 @@ from wwwserve.agents.training.former_defaults import (
     without_new_defaults,
 )
 from wwwserve.agents.training.imitation import imitate
-from wwwserve.agents.training.learning import export_policy, learn
+from wwwserve.agents.training.learning import _steps_before, export_policy, learn
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.quote_search import _returns, search
 from wwwserve.agents.training.recipes import recipe_of
@@ -195,3 +196,16 @@ def test_the_steps_of_the_router_include_its_search_and_its_warm_start():
     router, provider = (read_card(folder_of(name)) for name in ("ppo_router", "ppo_provider"))
     assert total_steps(router) == total_steps(provider) + 101 * 245_760
     assert total_steps(router | {"training": {"agent_steps": 10}}) == 1010, "a card of 0.12.0"
+
+
+def test_the_steps_of_a_clone_include_its_teachers_and_their_trials():
+    run = configure(RunConfig, ["env=tiny", "market=quotes", "agents.imitation.teachers=[specialist,ppo_wwwserve]"])
+    batch = run.batch(networks=2, seed=0)
+    assert _steps_before(run, run.agents, batch, None) == (10_010_624, (1 + 2) * 2 * batch.providers * batch.steps_per_episode)
+
+
+def test_a_resumed_run_that_has_replaced_its_warm_start_counts_its_own_steps_once(tmp_path):
+    run = configure(RunConfig, ["env=tiny", "agents.warm_start=ppo_router", "agents.hidden=[]"])
+    assert _steps_before(run, run.agents, None, tmp_path) == (66_883_840, 0)
+    shutil.copytree(folder_of("ppo_router"), tmp_path / "ppo_router")
+    assert _steps_before(run, run.agents, None, tmp_path) == (42_062_080, 0)

@@ -1,6 +1,6 @@
 """The result of a suite's entrant comes back from disk as it was, and a damaged one is named."""
 
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 
 import numpy as np
@@ -21,6 +21,7 @@ def one(policy: str = "paper", seed: int = 7) -> Evaluation:
 
 def test_every_field_comes_back_bit_for_bit(tmp_path: Path) -> None:
     written = one()
+    written = replace(written, played={"paper": replace(written.played["paper"], learned_quote=True)})
     write_cell(tmp_path / "deep" / "x.npz", written)
     found = read_cell(tmp_path / "deep" / "x.npz")
     assert (found.scenario, found.first_seed, found.seeds, found.horizon_s) == ("small", 7, 3, 40.0)
