@@ -22,6 +22,7 @@ from wwwserve.market.action import (
     ACCEPT_LEVELS,
     ACTION_VERSION,
     COMMIT_LEVELS,
+    FORWARD,
     FORWARD_LEVELS,
     LEVELS,
     PRICE_LEVELS,
@@ -233,7 +234,9 @@ def _levels(text: str) -> tuple[int, ...]:
 
 
 def never_forwards(name: str) -> bool:
-    """Whether a name states the forward level `never`, as constant:4-0-4 does. It need not be a valid name."""
+    """Whether a name states the forward level `never`, as constant:4-0-4 and ppo_router:x-0-x do. It need not be a valid name."""
+    if held := HELD.search(split_quote(name)[0]):
+        return held[1].split("-")[FORWARD] == "0"
     return re.match(r"constant:\s*\d+\s*[-,]\s*0+\s*[-,]", name) is not None
 
 

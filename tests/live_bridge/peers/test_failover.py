@@ -9,6 +9,7 @@ import pytest
 
 from live_bridge.api.market_loop import MarketLoop
 from live_bridge.config import load_terms, node_settings
+from live_bridge.deployment.loading import load_deployment
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.speed import Served
 from live_bridge.execution.attempt import Attempt, Failure
@@ -67,6 +68,8 @@ def test_never_holds_for_the_requests_that_its_engine_can_serve():
     [
         ("constant:4-0-4", SOMETIMES, False),
         ("constant:4,0,4,2", SOMETIMES, False),
+        ("ppo_provider:x-0-x", SOMETIMES, False),
+        ("ppo_provider:0-x-0", SOMETIMES, True),
         ("random", NEVER, False),
         ("constant:0-2-0", SOMETIMES, True),
     ],
@@ -79,6 +82,12 @@ def test_the_warm_up_keeps_never_even_if_the_reserve_has_masked_it(policy, decid
     for event in limits_for(settings), on.PolicyDecided(*decided):
         node.handle(event, 0.0)
     assert (node.node.forward_above[PATIENT] < NO_LIMIT) == asks_idle_seller(node) == forwards
+
+
+@pytest.mark.parametrize(("policy", "warns"), [("constant:4-0-4-2", True), ("constant:4-1-4-2", False), ("constant:4-0-4", False)])
+def test_a_node_warns_if_its_reserve_overrides_never(policy, warns):
+    deployment = load_deployment(node_settings(None, {"market": "open", "policy": policy}), 0)
+    assert any("local_only" in warning for warning in deployment.warnings) == warns
 
 
 def test_only_a_request_with_a_deadline_is_at_risk_behind_a_long_queue():
