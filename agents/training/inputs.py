@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.readings import READ, reading_digests, scenario_digests
+from wwwserve.agents.training.readings import READ, reading_digests, scenario_digests, warn_of_former_readers
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.stored_lengths import INPUTS_FILE, is_newer, log_record, read_digests
@@ -30,9 +30,9 @@ class Inputs:
         self._files = {key: path for key, path in paths.items() if path.is_file()}
         self._logs = {key: value for name in run.env.workloads for key, value in _log_record(run, name).items()}
         self._readings = reading_digests(asdict(run))
-        for key, name in self._values.items():
-            if _setting(key) in {"scenario", "mixture"}:
-                self._readings |= scenario_digests(key, name)
+        self._scenarios = {key: name for key, name in self._values.items() if _setting(key) in {"scenario", "mixture"}}
+        for key, name in self._scenarios.items():
+            self._readings |= scenario_digests(key, name)
 
     def write(self, folder: Path, earlier: Path | None = None) -> None:
         """Record the digests. Those of logs that were not read again are taken from the `earlier` folder."""
@@ -47,6 +47,8 @@ class Inputs:
 
     def describe_changes(self, folder: Path) -> str | None:
         """Name the inputs whose content or reading differs from the record in `folder`. A missing file is not a change."""
+        for key, name in self._scenarios.items():
+            warn_of_former_readers(key, name, folder)
         stored = read_digests(folder)
         own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
         changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]

@@ -37,6 +37,18 @@ def scenario_digests(key: str, name: str) -> dict[str, str]:
     return {f"{key}{READ}{inner}": reading for inner, reading in reading_digests({"env": asdict(scenario(name))}).items()}
 
 
+def warn_of_former_readers(setting: str, name: str, run: Path) -> None:
+    """Report the files of a further scenario that a stored run has read otherwise. No setting of the run can restore that."""
+    if not (run / "config.yaml").exists() or any(READ in key for key in read_digests(run)):
+        return
+    settings, reader = {"env": asdict(scenario(name))}, _release_of(run)
+    for key, file in _own_files(settings).items():
+        if not file.reader and _reads_otherwise(settings, key, file, reader):
+            place = ".".join(filter(None, (file.format_key, file.reader_key)))
+            way_out = f"to keep that, set {place}={reader} in {name}, and use resume={run}"
+            warn_once(f"{setting}: the run in {run} has read other demand from {file.path} than this release does; {way_out}")
+
+
 def restore_readers(settings: Any, folder: Path) -> None:
     """Change plain settings in place, so that they read files as the run in `folder` has, or else the sweep that it joins."""
     configs = [*folder.glob("config.yaml")]
@@ -86,6 +98,11 @@ def _former_reader(key: str, file: DemandFile, run: Path) -> str | None:
         return None
     if former.reader or any(name.startswith(key + READ) for name in digests):
         return former.reader if former.reader in FORMER_READERS else None
+    return _release_of(run)
+
+
+def _release_of(run: Path) -> str:
+    """For a run without a record of its readings."""
     if not (run / INPUTS_FILE).exists():
         return "0.10.0"
     # runs do not state their release, so look for the settings that 0.12.0 has added

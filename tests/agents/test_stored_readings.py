@@ -189,3 +189,14 @@ def test_a_later_reader_cannot_change_the_demand_of_a_run_silently(monkeypatch):
 
 def test_an_unset_format_changes_no_digest_of_a_benchmark_entry():
     assert without_unused({"lengths": {"log": None, "format": None}}) == {"lengths": {"log": None}}
+
+
+@pytest.mark.parametrize("release", ["0.12.0", "today"])
+def test_a_resumed_run_warns_if_its_mixture_is_read_otherwise(release, caplog):
+    Path("log.csv").write_text(ODD_TRACE)
+    Path("other.yaml").write_text(yaml.safe_dump(asdict(configure(RunConfig, TRACE_LINE).env)))
+    line = "env=trace-azure mixture=[other.yaml] tracking=none resume=auto hydra.run.dir=job".split()
+    cli.main(line)
+    store_as(release, Path("job"))
+    train(configure(RunConfig, [*line[:-1], "eval_seeds=3"]), Path("job"))
+    assert ("trace_format.format=0.12.0 in other.yaml" in caplog.text) == (release == "0.12.0")
