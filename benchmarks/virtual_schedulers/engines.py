@@ -2,24 +2,33 @@
 
 from collections.abc import Callable
 from copy import copy
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
 from wwwserve.market import engine_model
 from wwwserve.market.jit import allocate_records
-
-if TYPE_CHECKING:
-    from benchmarks.virtual_schedulers.network import Node
 
 _NO_ROOM = 1_000_000
 """Waiting requests."""
 
 
+class Host(Protocol):
+    """An engine's node."""
+
+    network: Any
+    scheduler: Scheduler
+
+    def tell(self, event: on.Event) -> list[on.Command]: ...
+
+    def hand_out(self, request: str, executed: Any, engine: int) -> None: ...
+
+
 class EstimatedEngine:
     """As on a node, the scheduler gets only metrics and whole answers."""
 
-    def __init__(self, node: "Node", index: int) -> None:
+    def __init__(self, node: Host, index: int) -> None:
         self.next_s = engine_model.NEVER
         self._node = node
         self._index = index
@@ -60,7 +69,7 @@ class EstimatedEngine:
 class ExactEngine(EngineLoadEstimate):
     """As in the simulator, the scheduler's record is the engine. It takes the place of the scheduler's estimate."""
 
-    def __init__(self, node: "Node", index: int) -> None:
+    def __init__(self, node: Host, index: int) -> None:
         self._node = node
         self._index = index
         self._world = node.scheduler.engines[index].world

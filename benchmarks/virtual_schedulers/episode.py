@@ -83,6 +83,8 @@ class Provider(Node):
         application, limit = client_of(spec)
         size = self._estimator.expect(Source("", spec.tier, str(application)), spec.prompt_tokens, limit or None)
         self._sizes[request] = size
+        if self.network.is_exact:  # such an engine takes requests without a command
+            self._executing[request] = self.network.now, ""
         max_tokens = limit or self.settings.api.default_max_tokens
         self.tell(on.RequestArrived(request, spec.tier, size.prompt, size.answer, max_tokens=max_tokens, has_limit=bool(limit)))
 
@@ -100,8 +102,8 @@ class Provider(Node):
 
     def finish(self, request: str, outcome: Outcome, billed_micro: int | None = None) -> None:
         size, spec = self._sizes.pop(request), self.network.requests[request]
+        since_s, _ = self._executing.pop(request, (0.0, ""))
         if outcome.status == FINISHED:
-            since_s, _ = self._executing.pop(request)
             self._estimator.record(size, spec.prompt_tokens, spec.output_tokens, self.network.now - since_s)
         super().finish(request, outcome, billed_micro)
 

@@ -5,6 +5,7 @@ import argparse
 import numpy as np
 import pytest
 
+from benchmarks.quote.nodes import config_of
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.tools import cluster_config
 from live_bridge.tools.metric_diff import numbers
@@ -21,3 +22,15 @@ def test_default_nodes_keep_most_of_what_the_simulator_promises(settings):
     scores = numbers(VirtualMarket(episode, "ppo_provider").play(), episode)
     assert scores["slo_attainment"] == pytest.approx(np.mean([run["slo_attainment"] for run in simulated]), abs=0.03)
     assert scores["gpu_cost"] == pytest.approx(np.mean([run["gpu_cost"] for run in simulated]), abs=0.05)
+
+
+@pytest.mark.long
+def test_delays_and_exact_engines_are_arguments_of_one_harness():
+    episode = config_of(["ppo_router"], 4, 60, 7).simulate([])
+    latencies_s = []
+    for options in {}, {}, {"has_delays": False}, {"is_exact": True}:
+        result = VirtualMarket(episode, "ppo_router", **options).play()
+        assert numbers(result, episode)["slo_attainment"] > 0.9 and result.rows["delegated"].any()
+        assert result.wealth.sum() == pytest.approx(4 * episode.initial_wealth) and result.wealth.std() > 0.0
+        latencies_s.append(tuple(result.rows["latency_s"]))
+    assert latencies_s[0] == latencies_s[1] and len(set(latencies_s)) == 3
