@@ -8,7 +8,7 @@ from live_bridge.config import ELASTIC_POLICY, CapacityOfClass, NodeSettings, ad
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.training_terms import Training, advice_in, training_in, training_of
 from wwwserve.agents.policies.policy import LoadedPolicy
-from wwwserve.agents.policies.registry import FORMULA, never_forwards
+from wwwserve.agents.policies.registry import FORMULA
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -34,8 +34,6 @@ def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketC
             f"{policy.name} runs as a provider, so it may release this node's only engine; "
             "set capacity.min_running=1 to keep that running, or 0 to allow it"
         )
-    if settings.reserve_target and never_forwards(settings.policy):
-        yield f"the reserve raises the forward level `never` of {policy.name}; to keep prompts at home, use --policy local_only"
     if difference := difference_from_training(policy, settings):
         yield difference
     if policy.quote.kind is Kind.USER and not terms.quote_peers:

@@ -134,6 +134,8 @@ class Autoscaler:
 
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> None:
         """Put a decision in force. Until it has seen demand, a provider runs its engines, as in the simulator."""
+        if self.limits.never_forwards:  # the owner's choice overrides the reserve's mask
+            actions = [(accept, 0, *others) for accept, _, *others in actions]
         for engine, action in zip(self._engines, actions, strict=False):
             engine.never_forwards = action[FORWARD] == 0
         if self.awaits_demand or (self.limits.is_provider and now < self._begun_s + FIRST_DEMAND_S):
@@ -151,7 +153,7 @@ class Autoscaler:
             return power.WARM_UP_ACTION
         if not engine.node.target:
             return wanted[ACCEPT], wanted[FORWARD], power.START
-        return ALL_TIERS, 0 if self.limits.never_forwards else min(wanted[FORWARD], 1), power.START
+        return ALL_TIERS, min(wanted[FORWARD], 1), power.START
 
     def start_for_new_policy(self, now: float) -> list[on.Command]:
         """Run and hold the engines that a restart would run: the new policy may never start what the old one has released."""

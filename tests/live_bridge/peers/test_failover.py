@@ -9,7 +9,6 @@ import pytest
 
 from live_bridge.api.market_loop import MarketLoop
 from live_bridge.config import load_terms, node_settings
-from live_bridge.deployment.loading import load_deployment
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.speed import Served
 from live_bridge.execution.attempt import Attempt, Failure
@@ -17,7 +16,7 @@ from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS, MAX_BY_MEMB
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.view import SchedulerView
 from tests.live_bridge.real_nodes import Engine, running_nodes, status, steady
-from tests.live_bridge.schedulers import NEVER, PATIENT, PROFILE, SOMETIMES, scheduler
+from tests.live_bridge.schedulers import NEVER, PATIENT, PROFILE, PROVIDER, SOMETIMES, ReserveNode, limits, scheduler
 from wwwserve.market.action import NO_LIMIT
 
 DECLINES_ALL = "constant:0-0-4"
@@ -84,10 +83,12 @@ def test_the_warm_up_keeps_never_even_if_the_reserve_has_masked_it(policy, decid
     assert (node.node.forward_above[PATIENT] < NO_LIMIT) == asks_idle_seller(node) == forwards
 
 
-@pytest.mark.parametrize(("policy", "warns"), [("constant:4-0-4-2", True), ("constant:4-1-4-2", False), ("constant:4-0-4", False)])
-def test_a_node_warns_if_its_reserve_overrides_never(policy, warns):
-    deployment = load_deployment(node_settings(None, {"market": "open", "policy": policy}), 0)
-    assert any("local_only" in warning for warning in deployment.warnings) == warns
+@pytest.mark.parametrize(("policy", "forwards"), [("constant:4-0-4-2", False), ("constant:4-1-4-2", True)])
+def test_the_reserve_does_not_raise_a_fixed_never_after_the_warm_up(policy, forwards):
+    node = ReserveNode()
+    node.tell(limits(PROVIDER | {"policy": policy}))
+    node.runs_after(120)
+    assert (node.scheduler.node.forward_above[PATIENT] < NO_LIMIT) == forwards
 
 
 def test_only_a_request_with_a_deadline_is_at_risk_behind_a_long_queue():
