@@ -79,16 +79,38 @@ MOST_DUELS = 10_000
 """Number of recent duel results about this node's work to remember, so that each counts once."""
 _FORECAST_NOISE = 1.5
 """By this factor the recent answers of an honest origin may exceed its forecasts."""
+_CORRECTION_S = 120.0
+"""Market seconds for which a correction outlasts the latest answer. One that makes this node decline gets no new evidence."""
 _OVERESTIMATE = 4
 """By this factor the estimate of a prompt may exceed the context, and the engine still judges it if nobody else can."""
 
 
 @dataclass
-class _Lengths:
-    """Recent means of one origin's forecasts, and of the answers to them (tokens)."""
+class _Answers:
+    """Recent means of one origin's forecasts in one tier, and of the answers to them (tokens)."""
 
     forecast: float = 0.0
     answer: float = 0.0
+    count: int = 0
+    ended_s: float = -math.inf
+
+    def record(self, forecast: int, answer: int, now: float) -> None:
+        self.count += 1
+        weight = max(1.0 / self.count, provider.EMA_WEIGHT)
+        self.forecast += weight * (forecast - self.forecast)
+        self.answer += weight * (answer - self.answer)
+        self.ended_s = now
+
+    def expect(self, forecast: int, now: float) -> int:
+        """Raise a forecast at most to the mean answer: an honest origin has learned from the same answers."""
+        if now - self.ended_s < _CORRECTION_S and self.answer > _FORECAST_NOISE * self.forecast > 0.0:
+            return round(self.answer * min(forecast / self.forecast, 1.0))
+        return forecast
+
+
+@dataclass
+class _Lengths:
+    by_tier: list[_Answers] = field(default_factory=lambda: [_Answers() for _ in TIER_NAMES])
     prompts: PromptScale = field(default_factory=PromptScale)
 
 
@@ -304,9 +326,9 @@ class DelegationServer:
     def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
         """Return the tokens of prompt and answer to plan with, corrected by the counts of its origin's recent work."""
         lengths, context = self._lengths(origin), self._runner.view.max_context_tokens()
-        factor = lengths.answer / lengths.forecast if lengths.answer > _FORECAST_NOISE * lengths.forecast > 0.0 else 1.0
+        expected = lengths.by_tier[offer.tier].expect(offer.forecast_tokens, self._runner.clock.now())
         limit = context if NO_LIMIT in offer.fields else offer.max_tokens
-        forecast = max(min(round(factor * offer.forecast_tokens), limit), offer.forecast_tokens)
+        forecast = max(min(expected, limit), offer.forecast_tokens)
         counted = max(lengths.prompts.expect(offer.prompt_tokens), offer.prompt_tokens // 2)  # padding must not buy a discount
         prompt = min(counted, context - 1)
         return prompt, min(forecast, context - prompt)
@@ -442,8 +464,7 @@ class DelegationServer:
             if job.prompt_tokens:
                 lengths.prompts.record(offer.prompt_tokens, job.prompt_tokens)
             if job.tokens:
-                lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
-                lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
+                lengths.by_tier[offer.tier].record(offer.forecast_tokens, job.tokens, self._runner.clock.now())
 
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: Sale | None = None) -> None:
         """Run a peer's request from the arrival of its content to its end."""

@@ -121,8 +121,7 @@ def test_the_forecast_follows_own_answers_and_the_price_follows_the_limit():
     assert (offer.price_micro, forecast_output(node.node, PATIENT, 32_000)) == (2_000_000, 100)
 
 
-@pytest.mark.parametrize(("tokens", "planned"), [(800, 800), (13, 10)])
-async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_lengths(tokens, planned):
+async def seller_after_an_answer_of(tokens):
     async def answer(job, *_):
         job.tokens, job.prompt_tokens = tokens, 30
         job.attempt.outcome = "success"
@@ -134,9 +133,23 @@ async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_
     assert server.reserve("ann", offer, "work")
     head = orjson.dumps({"id": offer.id, "path": "/v1/completions", "headers": [], "proof": {}})
     await server.work(Mock(sender="ann", body=len(head).to_bytes(4, "big") + head + BODY), Mock())
+    return node, server, offer
+
+
+@pytest.mark.parametrize(("tokens", "planned"), [(800, 800), (13, 10)])
+async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_lengths(tokens, planned):
+    _, server, offer = await seller_after_an_answer_of(tokens)
     assert [server.size_of(origin, offer)[1] for origin in ("ann", "ben")] == [planned, 10]
     assert server.size_of("ann", offer._replace(max_tokens=100))[1] == min(planned, 100)
     assert server.size_of("ann", offer._replace(max_tokens=100, fields=frozenset({"no_max_tokens"}))) == (30, planned)
+
+
+async def test_a_forecast_is_not_corrected_twice_nor_in_another_tier_nor_for_good():
+    node, server, offer = await seller_after_an_answer_of(200)
+    assert [server.size_of("ann", offer._replace(forecast_tokens=tokens))[1] for tokens in (5, 190, 300)] == [100, 200, 300]
+    assert server.size_of("ann", offer._replace(tier=0))[1] == 10
+    node.runner.clock = Mock(now=Mock(return_value=node.runner.clock.now() + 121.0))
+    assert server.size_of("ann", offer)[1] == 10
 
 
 def test_turns_are_linked_by_their_messages_whatever_else_a_client_changes():
