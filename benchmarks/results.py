@@ -146,6 +146,7 @@ WRITERS: dict[str, Callable[[], str]] = {
 }
 TABLES: dict[str, Callable[[Found], str]] = {
     **quote.TABLES,
+    "quote_served": quote.served_table,
     "quote_nodes": quote_nodes.table,
     "scale": scale.table,
     "routing": routing.table,

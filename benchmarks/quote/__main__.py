@@ -12,22 +12,18 @@ import numpy as np
 
 from benchmarks.measure import command_line
 from benchmarks.quote import report
-from benchmarks.quote.report import CENTRAL_RULE, CONSTANT, NODE_RULE, ROUTER
+from benchmarks.quote.report import CENTRAL_RULE, ROUTER
 from benchmarks.study import cached
 from wwwserve import LoadedPolicy, RunConfig, Simulation, configure, load, mix_policies, scenario, terms, train
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
-from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.git_info import source
 from wwwserve.agents.training import quote_search
-from wwwserve.agents.training.advice import advise_reserve
 from wwwserve.agents.training.settings import Learner
-from wwwserve.agents.training.tracking import NoTracker
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.quote_function import QuoteFunction
-from wwwserve.reserve_model import FALLBACK, LEARNED
 
 FOLDER = Path("runs/quote")
 EPISODES, FEW_EPISODES = 512, 256
@@ -49,12 +45,6 @@ def play(policy: LoadedPolicy, episodes: int, slowdown: float = 1.0) -> Row:
     return dict(zip(("attainment", "gpu_cost", "welfare", "first"), np.hstack(parts).round(4).tolist(), strict=True))
 
 
-def served(name: str, reserve: str, episodes: int) -> Row:
-    result = play_served(default_market(), Deployment(name, name, reserve), episodes, FIRST_SEED)
-    columns = result.attainment, result.gpu_cost, result.rewards.sum(axis=1)
-    return dict(zip(("attainment", "gpu_cost", "welfare"), np.round(columns, 4).tolist(), strict=True))
-
-
 def loaded(name: str, quote: QuoteFunction | None = None) -> LoadedPolicy:
     policy = load(name, seed=FIRST_SEED)
     return replace(policy, quote=quote or policy.quote)
@@ -65,14 +55,12 @@ def both_quotes(name: str, episodes: int, slowdown: float = 1.0) -> Row:
 
 
 def training(episodes: int, *overrides: str) -> Row:
-    """Train with a short report, and then choose the reserve as the whole run does."""
+    """Train with a short report."""
     run = configure(RunConfig, [*overrides, "tracking=none"])
     began_s = process_time()
     policy = train(replace(run, curve_seeds=0, eval_seeds=2), FOLDER / "-".join(overrides)).policy
     assert policy is not None
-    row = {"cpu_s": round(process_time() - began_s), **both_quotes(str(policy), episodes)}
-    reserve = advise_reserve(run, policy, NoTracker(), 0).card_entries["advice"]["reserve"]
-    return row | {"reserve": reserve, "served": served(str(policy), reserve, min(episodes, FEW_EPISODES))}
+    return {"cpu_s": round(process_time() - began_s), **both_quotes(str(policy), episodes)}
 
 
 def central_rule(episodes: int, *overrides: str) -> Row:
@@ -122,10 +110,6 @@ def formula_only(name: str, episodes: int) -> Row:
     return {"formula": play(loaded(name), episodes)}
 
 
-def under_reserves(name: str, episodes: int) -> Row:
-    return {reserve: served(name, reserve, episodes) for reserve in (FALLBACK, LEARNED)}
-
-
 def rows(*, is_quick: bool) -> Iterator[tuple[str, "partial[Row]"]]:
     episodes, few = (2, 2) if is_quick else (EPISODES, FEW_EPISODES)
     short = ["agents.steps=24_000"] if is_quick else []
@@ -136,10 +120,7 @@ def rows(*, is_quick: bool) -> Iterator[tuple[str, "partial[Row]"]]:
     yield CENTRAL_RULE, partial(central_rule, episodes, *short)
     for name in report.OTHER_RULES:
         yield name, partial(formula_only, name, episodes)
-    for name in NODE_RULE, CONSTANT:
-        yield f"served {name}", partial(under_reserves, name, few)
     yield ROUTER, partial(both_quotes, ROUTER, episodes)
-    yield f"served {ROUTER}", partial(under_reserves, ROUTER, few)
     yield "slow engines", partial(both_quotes, ROUTER, few, 1.3)
     yield "one owner", partial(one_owner, few)
     yield "behaviour", partial(behaviour, min(few, 64))

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 from matplotlib.figure import Figure
 
-from benchmarks.baselines.report import CENTRAL_RULE, FORMATS, NODE_RULE, format_means, lead
+from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, format_means, lead
 from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE
@@ -66,21 +66,6 @@ def gains(results: Found) -> str:
     return f"{table}\n\nThe welfare of `python train.py` by seed is {by_seed}."
 
 
-def as_served(results: Found) -> str:
-    own = metrics_of(results, "ppo", "served")
-    reserves = sorted({row["reserve"] for name, row in results.items() if name.startswith("ppo ")})
-    free = {key: values[:, : own[key].shape[1]] for key, values in metrics_of(results, "ppo", "learned").items() if key in FORMATS}
-    rows = [
-        ["**`python train.py`, as it advises**", " or ".join(reserves), *format_means(own), ""],
-        ["the same, without limits", "none", *format_means(free), _lead(own, free)],
-    ]
-    for name in ROUTER, NODE_RULE, CONSTANT:
-        for reserve in "fallback", "learned":
-            other = metrics_of(results, f"served {name}", reserve)
-            rows.append([f"`{name}`", reserve, *format_means(other), _lead(own, other)])
-    return markdown(["as served", "reserve", "attainment", "GPU cost", "welfare", "lead of the first row"], rows)
-
-
 def served_table(results: Found) -> str:
     """Take the results of `python -m benchmarks.quote.served`."""
     scores = {
@@ -127,4 +112,4 @@ def draw(results: Found, figure: Figure) -> None:
 
 
 SIZE = (9, 2.8)
-TABLES = {"headline": headline, "quote_gains": gains, "quote_served": as_served, "quote_harm": harm}
+TABLES = {"headline": headline, "quote_gains": gains, "quote_harm": harm}

@@ -167,7 +167,9 @@ def quote_note(training: Mapping[str, Any]) -> str:
     if not training["quote_share"]:
         return f"The policy {has}. No quote was searched; quote_search.share=1 adds a search."
     if not training["quote_steps"]:
-        return f"The policy {has}: the quote search was too short, or found no better one. The candidates' train.log says which."
+        return (
+            f"The policy {has}: no search has run. It needs a market with quotes, and a larger quote_search.share or agents.steps."
+        )
     return f"The policy {has}, after a quote search of {training['quote_steps']:,} agent-steps."
 
 
