@@ -36,6 +36,7 @@ class Decision:
     reason: str = ""  # a key of observability/reasons.py, or the text of a rejection; empty while peers are asked
     needs_peer: str = ""  # why the own engines are no option; a key, too
     quote: str = NO_QUOTE
+    offers: int = 0
     own_total: float | None = None
     peers: dict[str, Candidate] = field(default_factory=dict)
 
@@ -94,7 +95,8 @@ class RequestRecord:
 
     def undecided(self, now: float) -> Decision:
         """Return the decision that is under way, or begin one."""
-        return self.add(Decision(now)) if self.last.reason else self.last
+        last = self.last
+        return self.add(Decision(now)) if last.reason else last
 
     def update(self, job: InFlightRequest) -> None:
         """Copy what its attempts have come to."""

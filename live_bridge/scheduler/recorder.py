@@ -17,11 +17,12 @@ from wwwserve.market.action import NO_LIMIT
 from wwwserve.market.autoscaler.placement import IS_RELEASED
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.queues import NONE, OFFERED, REMOTE, Request
+from wwwserve.market.queues import NONE, OFFERED, Request
 from wwwserve.market.quote_function import Kind
 
 MAX_PEERS = 16
 """In one decision. A request that only peers can serve may be offered to any number."""
+_LIMITS = frozenset({*OWNERS_LIMITS, NO_CREDIT})
 _NOTED = frozenset({on.QuotesReceived, on.OfferAnswered, on.ExecutorFailed, on.EngineRefused, on.EngineFailed})
 _CHANGE_PROFILES = frozenset({on.EngineAdded, on.EngineMeasured, on.EngineSize, on.EngineQueueing, on.EngineLoad})
 
@@ -33,6 +34,8 @@ class Recorder:
         self._scheduler = scheduler
         self._view = SchedulerView(scheduler)
         self._jobs = jobs
+        self._quoter = scheduler.world.quoter[SELF]
+        self._own_kind = self._view.quote().kind
         self._ids = scheduler.requests.ids
         self._members = scheduler.peers.ids
         self._profiles: dict[int, EngineProfile] = {}  # copies by engine, since forecasts must not follow later measurements
@@ -51,14 +54,15 @@ class Recorder:
         self._offers_then = request.offered_s, request.excluded_count
         if node.power >= provider.RELEASED or engine.load.is_down:
             record.own_forecast = None
-        elif request.bidders or request.shared_tokens or node.admission or node.queued:
+        elif node.admission or node.queued:
             record.own_forecast = _forecast_s(engine, request)
-        else:  # the cheapest requests put the arithmetic off until somebody asks
+        else:  # the arithmetic can wait until somebody asks
             load = engine.load.record
+            cached = request.shared_tokens and _cached(request)
             profile = self._profiles.get(engine.index) or self._profiles.setdefault(engine.index, copy(engine.load.profile))
             record.own_forecast = (
-                profile, load.running, load.kv_tokens, load.remaining_tokens,
-                load.waiting, load.waiting_prompt, load.waiting_output, request.prompt_tokens, request.forecast_tokens,
+                profile, load.running, load.kv_tokens + cached, load.remaining_tokens,
+                load.waiting, load.waiting_prompt, load.waiting_output, request.prompt_tokens - cached, request.forecast_tokens,
             )  # fmt: skip
         if bids is not None:
             record.choice = self._choice(r, engine, bids, now)
@@ -74,8 +78,7 @@ class Recorder:
         return EngineChoice(engine.index, "lowest_engine", Kind.FORMULA if is_replaced else kind, bids)
 
     def _kind(self, request: Request) -> Kind:
-        kind = self._view.quote().kind
-        return Kind.FORMULA if kind is Kind.BY_TIER and request.wants_formula else kind
+        return Kind.FORMULA if self._quoter.is_learned and request.wants_formula else self._own_kind
 
     def peer_answered(self, request: str, peer: str, result: str, cost: float | None, latency_s: object, now: float) -> None:
         """Note a peer's answer to a question for a quote, which the scheduler does not see if a limit refuses its price."""
@@ -98,6 +101,8 @@ class Recorder:
                 self._note_event(record, event, commands, now)
         elif kind in _CHANGE_PROFILES:
             self._profiles.clear()
+        elif kind is on.QuoteFunctionLoaded:
+            self._own_kind = self._view.quote().kind
         for command in commands:
             record = self.open.get(getattr(command, "request", ""))
             if record and (record.decisions or record.choice or type(command) is not on.RunLocally):
@@ -110,6 +115,8 @@ class Recorder:
         if isinstance(event, (on.RequestArrived, on.ExecutorFailed)):
             if r in self._scheduler.peer_router.candidates:
                 record.add(Decision(now, needs_peer=_why_only_peers(self._jobs[record.id])))
+            elif self._scheduler.world.request[r].state == OFFERED:
+                record.add(Decision(now))
             else:
                 record.add(Decision(now, self._why_unasked(record, r)))
         elif isinstance(event, on.QuotesReceived):
@@ -118,7 +125,8 @@ class Recorder:
         elif isinstance(event, on.OfferAnswered) and (candidate := record.last.peers.get(event.peer)):
             is_refusal = event.answer in ("declined", "refused")
             candidate.reply = self._refusal(record, event.peer, "declined") if is_refusal else event.answer
-            self._conclude(record, r, commands, now)
+            if event.answer != "accepted":
+                self._conclude(record, r, commands, now)
         elif isinstance(event, (on.EngineRefused, on.EngineFailed)):
             record.add(Decision(now, "failover"))
 
@@ -140,8 +148,10 @@ class Recorder:
             record.undecided(now).reason = command.reason
 
     def _note_bidders(self, decision: Decision, r: int, peers: Sequence[str]) -> None:
-        decision.peers = {peer: Candidate(lacks_learned_quote=self._view.forces_formula(peer)) for peer in peers}
         decision.quote = self._kind(self._scheduler.world.request[r])
+        for peer in peers:
+            candidate = decision.peers[peer] = Candidate()
+            candidate.lacks_learned_quote = decision.quote is not self._own_kind and self._view.forces_formula(peer)
         if decision.needs_peer and decision.quote != Kind.BY_TIER:
             decision.quote = OF_PEERS
 
@@ -152,6 +162,7 @@ class Recorder:
             decision.peers[offer.peer] = Candidate()
         candidate = decision.peers[offer.peer]
         candidate.was_offered = True
+        decision.offers += 1
         if not self._scheduler.config.terms.payment:
             candidate.price = offer.price_micro / MICRO
 
@@ -161,7 +172,8 @@ class Recorder:
             decision.own_total = request.own_cost
         for (peer, candidate), cost, ask in zip(decision.peers.items(), event.costs, request.ask, strict=False):
             candidate.price = ask or candidate.price
-            candidate.lacks_learned_quote |= self._view.forces_formula(peer)
+            if self._quoter.is_learned and self._view.forces_formula(peer):
+                candidate.lacks_learned_quote = True
             if cost is None:
                 candidate.reply = self._refusal(record, peer, candidate.reply or "skipped")
             elif cost == quotes.CANNOT_QUOTE:
@@ -179,8 +191,6 @@ class Recorder:
         """Note the totals by which the scheduler has just chosen the next peer, or has kept the request."""
         engine, decision = self._scheduler.placement.engine_of(r), record.last
         request = engine.world.request[r]
-        if request.state == REMOTE:
-            return
         offered = [one.peer for one in commands if isinstance(one, on.SendOffer) and one.request == record.id]
         for slot, (peer, candidate) in enumerate(decision.peers.items()):
             if candidate.quote is not None and candidate.total is not None and not candidate.was_offered:
@@ -190,11 +200,9 @@ class Recorder:
             decision.reason = "pinned" if self._jobs[record.id].is_pinned else _why_kept(decision, engine)
 
     def _why_unasked(self, record: RequestRecord, r: int) -> str:
-        """Name the branch of `protocol.route_request` that has kept a request; empty if it asks peers."""
+        """Name the branch of `protocol.route_request` that has kept a request."""
         world = self._scheduler.world
         request, node, terms = world.request[r], self._scheduler.placement.engine_of(r).node, world.terms[0]
-        if request.state == OFFERED:
-            return ""
         price_micro = payment.reserve_micro(terms, request.prompt_tokens, request.forecast_tokens, request.tier)
         if not any(row.status == membership.ALIVE for row in world.row[1:]):
             reason = "no_peer"
@@ -223,13 +231,16 @@ class Recorder:
             return "paper_forwards" if self._view.uses_paper_rules() else "above_threshold"
         if decision.own_total is None and not decision.needs_peer:
             decision.needs_peer = "not_serving"
-        return "next_quote" if sum(one.was_offered for one in decision.peers.values()) > 1 else "lowest_quote"
+        return "next_quote" if decision.offers > 1 else "lowest_quote"
 
 
 def _forecast_s(engine: OwnEngine, request: Request) -> float:
-    is_warm = request.shared_tokens and request.warm_host == SELF  # `quotes.cached_at` would evict from the cache's model
-    cached = min(request.shared_tokens, request.prompt_tokens) if is_warm else 0
-    return quotes.forecast(engine.world, SELF, request, cached)[1]
+    return quotes.forecast(engine.world, SELF, request, _cached(request))[1]
+
+
+def _cached(request: Request) -> int:
+    """`quotes.cached_at` would evict from the cache's model."""
+    return min(request.shared_tokens, request.prompt_tokens) if request.warm_host == SELF else 0
 
 
 def _why_only_peers(job: InFlightRequest) -> str:
@@ -245,13 +256,18 @@ def _why_only_peers(job: InFlightRequest) -> str:
 def _why_kept(decision: Decision, engine: OwnEngine) -> str:
     """For a request that peers were asked about. A limit has decided only if the peer that it refused would have won."""
     peers = decision.peers.values()
-    per_credit = quotes.purchase_weight(engine.node) / max(payment.miss_price(engine.world.terms[0]), 1e-9)
+    has_quotes = False
     for one in peers:
-        would_win = decision.own_total is None or (one.quote or 0.0) + per_credit * (one.price or 0.0) < decision.own_total
-        if one.reply in (*OWNERS_LIMITS, NO_CREDIT) and (one.was_offered or would_win):
+        if one.reply in _LIMITS and (one.was_offered or _would_win(one, decision, engine)):
             return one.reply
-    if any(one.was_offered for one in peers):
+        has_quotes = has_quotes or one.total is not None or one.reply in _LIMITS
+    if decision.offers:
         return "offers_failed"
-    if any(one.total is not None or one.reply in OWNERS_LIMITS for one in peers):
+    if has_quotes:
         return "make_or_buy" if engine.node.overpays else "cheaper_here"
     return "below_threshold" if any(one.reply == "unsupported" for one in peers) else "no_quote"
+
+
+def _would_win(peer: Candidate, decision: Decision, engine: OwnEngine) -> bool:
+    per_credit = quotes.purchase_weight(engine.node) / max(payment.miss_price(engine.world.terms[0]), 1e-9)
+    return decision.own_total is None or (peer.quote or 0.0) + per_credit * (peer.price or 0.0) < decision.own_total
