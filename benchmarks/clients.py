@@ -1,6 +1,5 @@
 """Do nodes match the simulator, whether or not clients state a limit? Rows are cached in runs/clients."""
 
-import argparse
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -8,10 +7,9 @@ from statistics import fmean
 from typing import Any
 
 from benchmarks import virtual_nodes
-from benchmarks.measure import ROOT, command_line
-from benchmarks.quote.nodes import REPLAYS, score
+from benchmarks.measure import command_line
+from benchmarks.quote.nodes import REPLAYS, SCENARIO, code_fingerprint, config_of, score
 from benchmarks.study import FIRST_SEED, cached
-from live_bridge.tools import cluster_config
 from live_bridge.tools.scenario import FAILED
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
@@ -19,19 +17,15 @@ from wwwserve.agents.git_info import source
 from wwwserve.envs.config_files import scenario
 
 FOLDER = Path("runs/clients")
-SCENARIO, NODES, EPISODES, POLICY = "waves", 4, 6, "ppo_provider_v4"
+NODES, EPISODES, POLICY = 4, 6, "ppo_provider_v4"
 CLIENTS = {"limit": "clients set `max_tokens`", "none": "clients set no limit"}
 METRICS = {"slo_attainment": ("attainment", ".1%"), "gpu_cost": ("GPU cost", ".1%"), "welfare": ("welfare", ",.0f")}
 
 
 def play(seed: int, horizon_s: int, clients: str, *, streams: bool) -> dict[str, Any]:
     """Play one episode in the simulator and on whole nodes, with the market and the limits of `live_bridge compare`."""
-    args = [f"--scenario={SCENARIO}", f"--nodes={NODES}", "--time-scale=1", f"--seed={seed}", f"env.horizon_s={horizon_s}"]
-    if clients == "none":
-        args += [f"env.workloads.{name}.sends_max_tokens=false" for name in scenario(SCENARIO).workloads]
-    parser = argparse.ArgumentParser()
-    cluster_config.add_arguments(parser)
-    config = cluster_config.read(parser.parse_args(args), [POLICY])
+    unlimited = [f"env.workloads.{name}.sends_max_tokens=false" for name in scenario(SCENARIO).workloads if clients == "none"]
+    config = config_of([POLICY], NODES, horizon_s, seed, *unlimited)
     episode = config.simulate([POLICY], REPLAYS)
     run = virtual_nodes.play(config, episode, POLICY, streams=streams)
     return {
@@ -63,7 +57,7 @@ def main() -> None:
     add("--streams", action="store_true", help="stream the answers, which takes much longer")
     add("--horizon-s", type=int, default=2400, metavar="S", help="of an episode (default: %(default)s)")
     args = parser.parse_args()
-    sources = ["benchmarks.clients:play", str(ROOT / "conf/live/node.yaml"), scenario(SCENARIO), POLICY]
+    sources = [__file__, code_fingerprint(), POLICY]
     episodes = []
     for seed in args.seeds[:1] if args.quick else args.seeds:
         for clients in args.clients:

@@ -236,7 +236,7 @@ def fill(page: str) -> str:
             text = TABLES[kind](kept(name)) if name else WRITERS[kind]()
         if selection := EXCERPTS.get(f"{kind}: {name}"):
             text = excerpt(text, *selection)
-        if kind not in {*quote.TABLES, "quote_nodes"}:  # these compare quotes, and name each
+        if kind not in {*quote.TABLES, "quote_served", "quote_nodes"}:  # these compare quotes, and name each
             text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
         mark = match[0].partition("\n")[0]
         return f"{mark}\n{text}\n\n<!-- end -->"

@@ -24,7 +24,7 @@ from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.scenario import Episode, ProviderSpec, simulate
 from live_bridge.training_terms import Training, advice_in, training_of
-from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, policy_of_provider, read_card, sets_prices
+from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider, read_card, sets_prices
 from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.market_choice import choose_market
@@ -415,7 +415,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
         engine["aliases"] = [model]
     values: dict[str, Any] = {
         "market": str(terms),
-        "policy": policy_of_provider(str(Path(policy).resolve()) if folder_of(policy) == Path(policy) else policy, i),
+        "policy": policy_of_provider(str(Path(policy).resolve()) if names_path(policy) else policy, i),
         "slo_s": {tier: slo_s or None for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True)},
         "service_tier": next(tier for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True) if slo_s),
         "decision_interval_s": episode.decision_interval_s,
