@@ -137,6 +137,7 @@ def with_learned_quote(text: str, benchmark_name: str | None) -> list[str]:
 
 WRITERS: dict[str, Callable[[], str]] = {
     "open_market": baselines.leaderboard_table,
+    "verdict": quote.verdict,
     "gains": paper.gains,
     "live_fleets": live_fleets,
     "scheduling": scheduling,
@@ -199,6 +200,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
 }
 _FLEET_DETAILS = ("points lost, mean", "the rule's at this attainment", "starts per engine and hour, most")
 EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
+    "quote_gains: simulator/quote": ("", ("welfare",)),
     "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
@@ -236,7 +238,7 @@ def fill(page: str) -> str:
             text = TABLES[kind](kept(name)) if name else WRITERS[kind]()
         if selection := EXCERPTS.get(f"{kind}: {name}"):
             text = excerpt(text, *selection)
-        if kind not in {*quote.TABLES, "quote_served", "quote_nodes"}:  # these compare quotes, and name each
+        if kind not in {*quote.TABLES, "quote_served", "quote_nodes", "verdict"}:  # these compare quotes, and name each
             text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
         mark = match[0].partition("\n")[0]
         return f"{mark}\n{text}\n\n<!-- end -->"

@@ -13,7 +13,7 @@ import numpy as np
 from benchmarks import virtual_nodes
 from benchmarks.measure import ROOT, command_line
 from benchmarks.published import Found
-from benchmarks.quote.report import ROUTER
+from benchmarks.quote.report import ROUTER, student_interval
 from benchmarks.study import cached
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.errors import UserError
@@ -23,7 +23,7 @@ from live_bridge.tools.scenario import Episode, RunResult
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
-from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
+from wwwserve.agents.evaluation.statistics import Array
 from wwwserve.agents.fingerprint import fingerprint
 from wwwserve.agents.git_info import source
 from wwwserve.conf import ConfigError
@@ -81,12 +81,6 @@ def play(nodes: int, horizon_s: int, seed: int, policies: list[str], *, schedule
     return {"seed": seed, "nodes": nodes, "horizon_s": horizon_s, "runs": runs}
 
 
-def _interval(values: Array, form: str) -> str:
-    if len(values) == 1:
-        return format(values[0], f"+z{form}")
-    return cell(values.mean() + margin_of_error(values) * np.array([0, -1, 1]), f"+z{form}")
-
-
 def table(results: Found) -> str:
     episodes = results["episodes"]
     names = [run["policy"] for run in episodes[0]["runs"]]
@@ -98,12 +92,17 @@ def table(results: Found) -> str:
     rows = []
     for rival, name in enumerate(names[1:], 1):
         live, simulated = values(0, "welfare") - values(rival, "welfare")
-        rows.append([f"**lead over `{name}`**", *(_interval(one, ",.0f") for one in (live, simulated, live - simulated))])
+        rows.append([f"**lead over `{name}`**", *(student_interval(one, ",.0f") for one in (live, simulated, live - simulated))])
     for policy, name in enumerate(names):
         for key, (label, scale, form) in METRICS.items():
             live, simulated = scale * values(policy, key)
             rows.append(
-                [f"`{name}`: {label}", f"{live.mean():{form}}", f"{simulated.mean():{form}}", _interval(live - simulated, form)]
+                [
+                    f"`{name}`: {label}",
+                    f"{live.mean():{form}}",
+                    f"{simulated.mean():{form}}",
+                    student_interval(live - simulated, form),
+                ]
             )
     harness = "schedulers" if results["schedulers"] else "whole nodes"
     return markdown([f"`{names[0]}`, {len(episodes)} episodes", harness, "simulator", "paired difference"], rows)

@@ -6,10 +6,10 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, format_means, lead
-from benchmarks.published import Found
+from benchmarks.published import Found, kept
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE
-from wwwserve.agents.evaluation.statistics import Array, cell
+from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
 
 ROUTER = "ppo_router"
 TRAINED = "python train.py"
@@ -47,9 +47,37 @@ def headline(results: Found) -> str:
     for name, label, quote in entries:
         own = metrics_of(results, name, quote)
         gain = "" if (name, quote) == (CENTRAL_RULE, "formula") else _lead(own, rule)
-        policy = label if quote == "learned" or name not in pairs else "the same"
-        rows.append([policy, "none" if name in {"hpa", "paper"} else quote, *format_means(own), gain])
+        rows.append([label, "none" if name in {"hpa", "paper"} else quote, *format_means(own), gain])
     return markdown(["policy", "quote", "attainment", "GPU cost", "welfare", "lead over the central rule"], rows)
+
+
+def verdict() -> str:
+    """Write the README's table, from three studies."""
+    free, served, live = map(kept, ("simulator/quote", "simulator/quote-served", "live/leads-schedulers"))
+    as_served = _served_scores(served)
+    labels = {
+        ROUTER: f"**shipped `{ROUTER}`**",
+        "ppo": "**PPO** (`make train`)",
+        CENTRAL_RULE: "best central autoscaler",
+    } | OTHER_RULES
+    trained = {ROUTER: ROUTER, "ppo": TRAINED}
+    on_nodes = np.array([[run["nodes"]["welfare"] for run in episode["runs"]] for episode in live["episodes"]])
+    rows = []
+    for name, label in labels.items():
+        own = metrics_of(free, name, "learned" if name in trained else "formula")
+        leads = (
+            _lead(own, metrics_of(free, NODE_RULE, "formula")) if name != NODE_RULE else "0",
+            _lead(as_served[trained[name], True, "fallback"], as_served[NODE_RULE, False, "fallback"]) if name in trained else "",
+            student_interval(on_nodes[:, 0] - on_nodes[:, 1], ",.0f") if name == ROUTER else "",
+        )
+        rows.append([label, *format_means(own)[:2], *leads])
+    return markdown(["policy", "attainment", "GPU cost", "lead without limits", "as served", "on nodes' schedulers"], rows)
+
+
+def student_interval(values: Array, form: str) -> str:
+    if len(values) == 1:
+        return format(values[0], f"+z{form}")
+    return cell(values.mean() + margin_of_error(values) * np.array([0, -1, 1]), f"+z{form}")
 
 
 def gains(results: Found) -> str:
@@ -66,12 +94,16 @@ def gains(results: Found) -> str:
     return f"{table}\n\nThe welfare of `python train.py` by seed is {by_seed}."
 
 
-def served_table(results: Found) -> str:
-    """Take the results of `python -m benchmarks.quote.served`."""
-    scores = {
+def _served_scores(results: Found) -> dict[tuple[str, bool, str], Metrics]:
+    return {
         (row["policy"], row["has_learned_quote"], row["reserve"]): {key: np.array([one]) for key, one in row["scores"].items()}
         for row in results["rows"]
     }
+
+
+def served_table(results: Found) -> str:
+    """Take the results of `python -m benchmarks.quote.served`."""
+    scores = _served_scores(results)
     rule = scores[NODE_RULE, False, "fallback"]
     rows = []
     for (policy, has_learned_quote, reserve), own in scores.items():

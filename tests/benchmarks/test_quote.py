@@ -1,8 +1,11 @@
 """The stored study of the learned quote supports what the README says."""
 
-from benchmarks.baselines.report import lead
+import numpy as np
+
+from benchmarks.baselines.report import NODE_RULE, lead
 from benchmarks.published import kept
 from benchmarks.quote.report import CENTRAL_RULE, ROUTER, metrics_of
+from wwwserve.agents.evaluation.statistics import margin_of_error
 
 
 def test_learned_policies_beat_the_central_rule_only_with_their_quotes():
@@ -11,3 +14,13 @@ def test_learned_policies_beat_the_central_rule_only_with_their_quotes():
     scores |= {name: metrics_of(results, name, "learned") for name in ("ppo", ROUTER)}
     assert lead(scores, "ppo", "rule").low > 0 > lead(scores, "formula", "rule").low
     assert lead(scores, ROUTER, "rule").low > 0
+
+
+def test_the_router_keeps_its_lead_on_the_schedulers():
+    episodes = kept("live/leads-schedulers")["episodes"]
+    assert [run["policy"] for run in episodes[0]["runs"]] == [ROUTER, NODE_RULE]
+    live, simulated = (
+        np.array([one["runs"][0][world]["welfare"] - one["runs"][1][world]["welfare"] for one in episodes])
+        for world in ("nodes", "simulator")
+    )
+    assert live.mean() > max(margin_of_error(live), 0.8 * simulated.mean())
