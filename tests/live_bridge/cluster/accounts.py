@@ -86,7 +86,8 @@ class Pair:
         return request.is_complete and request.served_by == self.seller.id and is_in_time(request)
 
     def may_be_owed(self, request):
-        is_cut_off = request.has_hung_up or request.connection_error
+        is_abandoned_at_shutdown = b"shut down before it could answer" in request.body
+        is_cut_off = request.has_hung_up or request.connection_error or is_abandoned_at_shutdown
         return request.served_by in ("", self.seller.id) and (request.has_begun or is_cut_off)
 
     def has_outage(self, request, *others):
