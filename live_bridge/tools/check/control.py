@@ -12,6 +12,8 @@ from wwwserve.reserve_model import LEARNED
 OPEN_CANDIDATES = "constant:4-1-0-1", "constant:4-2-0", "constant:4-1-4", "random"
 """Two release whenever they may, at a low and at the middle price. The third never releases."""
 FIXED_PRICE_CANDIDATES = "constant:4-1-0", *OPEN_CANDIDATES[1:]
+TUNED_RULE = "tuned_pricing_rule"
+"""The best rule that a node can run in the default scenario. It needs a market in which providers set prices."""
 CHOICE_SAMPLES = 16
 _RESERVE_KEYS = "env.limits.reserve=", "node.capacity.reserve=", "env.limits.headroom=", "node.capacity.headroom="
 
@@ -43,3 +45,12 @@ async def simulate_reserve_alone(
     experiment = replace(experiment, settings=[*settings, f"env.limits.reserve={LEARNED}"])
     [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[name]))["played"]
     return {"name": name, "welfare": played["welfare"]}
+
+
+async def simulate_tuned_rule(
+    experiment: Experiment, profiles: Sequence[str], episode_s: float, samples: sizing.Samples, folder: Path
+) -> sizing.Samples:
+    """Return the policy's gains over the rule, under the same limits and on the episodes of `samples`."""
+    [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[TUNED_RULE]))["played"]
+    pairs = zip(samples["played"][0]["welfare"], played["welfare"], strict=True)
+    return {"name": TUNED_RULE, "gains": [policy - rule for policy, rule in pairs]}

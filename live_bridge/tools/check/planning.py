@@ -27,6 +27,7 @@ class Plan:
     candidates: list[sizing.Design]
     control: Result  # name, the welfare of its candidates, and the policy's simulated gains over it
     reserve_alone: Result | None  # name, and its simulated gains over the baseline; None without a target
+    tuned_rule: Result | None = None  # name, and the policy's simulated gains over it; None where prices are fixed
 
 
 async def fine_tune(experiment: Experiment, profiles: Sequence[str], start_s: float, step: Step) -> tuple[Experiment, Result]:
@@ -69,11 +70,23 @@ async def make_plan(experiment: Experiment, profiles: Sequence[str], start_s: fl
         alone = await add("reserve", control.simulate_reserve_alone, design.episode_s)
         alone["gains"] = np.subtract(alone.pop("welfare"), samples["played"][-1]["welfare"]).tolist()
         print(reserve_alone_note(alone, design, experiment.policies[1]), flush=True)
-    return Plan(design, candidates, best, alone)
+    rule = None
+    if samples["market"]["payment"]:
+        rule = await add("rule", control.simulate_tuned_rule, design.episode_s)
+        print(tuned_rule_note(rule), flush=True)
+    return Plan(design, candidates, best, alone, rule)
 
 
 def reserve_alone_note(alone: Result, design: sizing.Design, baseline: str) -> str:
     return (
         f"Without a trained provider, {alone['name']} under the learned reserve gains {interval_text(np.array(alone['gains']))} "
         f"over {baseline}, and the policy {design.gain:+z.1f} (both simulated)."
+    )
+
+
+def tuned_rule_note(rule: Result) -> str:
+    return (
+        f"Under the same limits, the policy's simulated lead over {rule['name']} is {interval_text(np.array(rule['gains']))} "
+        f"per episode, over {len(rule['gains'])} episodes. That rule was tuned in the default scenario (waves: 4 to 12 unequal "
+        "GPUs, without a node's limits), not for these engines or this demand."
     )

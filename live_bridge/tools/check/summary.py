@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
 from live_bridge.tools.behaviour import EntryDifference
 from live_bridge.tools.check.fine_tuning import NAME, choice_note, quote_note
-from live_bridge.tools.check.planning import reserve_alone_note
+from live_bridge.tools.check.planning import reserve_alone_note, tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT, disturbances
@@ -48,6 +48,7 @@ class Summary:
     reserve_alone: dict[str, Any] | None = None
     fine_tuning: dict[str, Any] | None = None
     behaviour: dict[str, list[EntryDifference]] = field(default_factory=dict)  # by role
+    tuned_rule: dict[str, Any] | None = None  # as in a Plan
 
     @property
     def has_live_control(self) -> bool:
@@ -144,6 +145,8 @@ class Summary:
             yield f"The control has the policy's limits, and the highest simulated welfare of {welfare}."
         if self.reserve_alone and self.design:
             yield reserve_alone_note(self.reserve_alone, self.design, self.name("baseline"))
+        if self.tuned_rule:
+            yield tuned_rule_note(self.tuned_rule)
         if training := self.fine_tuning:
             yield (
                 f"Training began with {training['start']}, and took {training['steps']:,} agent-steps on other waves. "

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import shutil
 import sys
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
@@ -173,3 +174,11 @@ def test_the_report_counts_the_requests_that_the_learned_quote_compared_on_nodes
     for run in summary.runs:
         run["quotes"] = {"by_tier": 7, "none": 3}
     assert "14 were compared by its learned quote" in report.html(summary)
+
+
+async def test_a_stored_check_gains_the_lead_over_the_tuned_rule_without_new_runs(tmp_path):
+    _, results = await steps_taken(experiment(tmp_path))
+    shutil.rmtree(tmp_path / results["tuned_rule"]["folder"])
+    taken, results = await steps_taken(experiment(tmp_path))
+    [note] = replace(summary_of([10, 11]), tuned_rule=results["tuned_rule"]).control_notes()
+    assert not taken and "tuned_pricing_rule is +1.5 [+1.3, +1.7]" in note
