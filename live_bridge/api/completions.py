@@ -187,17 +187,22 @@ class CompletionsHandler:
             forecast = min(forecast, max(room * facts.choices, most), MOST_TOKENS)
         return facts._replace(most=most, forecast=forecast)
 
+    def parse_with_tier(self, request: Request, user: ApiKey | None, default_max_tokens: int) -> RequestInfo:
+        """A request has the tier that it names, or else that of its key or the node."""
+        tier = self._default_tier if user is None or user.tier is None else user.tier
+        facts = parse_request(request, default_max_tokens, tier)
+        if self._runner.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
+            return facts._replace(tier=tier, names_tier=False)
+        return facts
+
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
         """Read what a request states; without a limit, `most` is 0."""
-        tier = self._default_tier if user is None or user.tier is None else user.tier
-        facts = parse_request(request, 0, tier)
-        if self._runner.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
-            facts = facts._replace(tier=tier, names_tier=False)
+        facts = self.parse_with_tier(request, user, 0)
         if facts.usage == ALL_USAGE:
             return facts
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
             body, _ = ask_usage(request.body, facts.usage, "continuous")
-            return facts._replace(prompt=parse_request(Request("POST", request.path, "", [], body), 1, tier).prompt)
+            return facts._replace(prompt=parse_request(Request("POST", request.path, "", [], body), 1, facts.tier).prompt)
         if facts.choices > 1 and not (user and user.tokens):  # asking for usage changes the last event of each choice
             return facts._replace(usage=ALL_USAGE)
         return facts

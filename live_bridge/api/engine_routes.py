@@ -19,7 +19,6 @@ from live_bridge.execution.request import (
     TOKENIZING,
     RequestInfo,
     engine_headers,
-    parse_request,
     passed_out,
 )
 from live_bridge.execution.retry import best_error, final_response
@@ -59,7 +58,7 @@ def route_of(path: str) -> str:
 async def pass_on(handler: CompletionsHandler, request: Request, response: Response, user: ApiKey | None) -> None:
     """Send a request to the own engine, and its response back unchanged, unless it must go the way of completions."""
     sent = Request(request.method, request.path, request.query, engine_headers(request), request.body)
-    facts = parse_request(sent, handler.default_max_tokens, 0) if request.path in ROUTES else None
+    facts = handler.parse_with_tier(sent, user, handler.default_max_tokens) if request.path in ROUTES else None
     if facts and handler.needs_scheduler(request.path, facts.model):
         await handler.answer(request, response, user)
         return
@@ -71,6 +70,8 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         handler.record_refused(request, 429, "key_tokens")
         return
     client, stored = handler.engine_client, STORED_ID.match(request.path)
+    if facts and request.path not in TOKENIZING:
+        sent.headers, sent.body = client.with_tier(sent.headers, sent.body, facts.tier)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
     job = InFlightRequest.of("", sent, facts or _NO_MODEL, 0.0)

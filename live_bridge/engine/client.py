@@ -47,6 +47,8 @@ ASK_USAGE = b'"stream_options":{"include_usage":1,"continuous_usage_stats":1}'
 """What nodes of release 0.2.0 append to the work that they send. Strict engines refuse it."""
 PRIORITY = b'"priority":%d'
 """A lower one is served first, so it is the tier."""
+PRIORITY_HEADER = b"x-vllm-priority"
+"""vLLM prefers it to the field. On /v1/messages it reads only this, and on routes such as /v1/embeddings only the field."""
 _NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
 """An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
 _RESPONSE_ID = re.compile(r"[\w-]{1,200}", re.ASCII)
@@ -162,6 +164,13 @@ class EngineClient:
             ) as reply,
         ):
             return reply.status, await reply.body(MOST_BODY)
+
+    def with_tier(self, headers: Headers, body: bytes, tier: int) -> tuple[Headers, bytes]:
+        """If the engines schedule by priority, put a request's tier in place of any priority that its client has set."""
+        if not self._has_priorities:
+            return headers, body
+        others = [pair for pair in headers if pair[0] != PRIORITY_HEADER]
+        return [*others, (PRIORITY_HEADER, b"%d" % tier)], with_priority(body, tier)
 
     async def send(self, request: Request, engine: EngineMonitor | None = None) -> ClientResponse:
         """Send a client's request as it is.
@@ -282,12 +291,11 @@ class EngineClient:
                 job.attempt.fail(Failure.INVALID, "", 404, answer)
                 return
             body = _without_alias(body, engine)
-        if self._has_priorities:
-            body = with_priority(body, job.facts.tier)
+        headers, body = self.with_tier(job.headers, body, job.facts.tier)
         reply = await self._client.request(
             "POST",
             engine.root + job.path,
-            job.headers + (engine.headers or self._headers),
+            headers + (engine.headers or self._headers),
             body,
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,

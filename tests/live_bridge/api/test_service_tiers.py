@@ -33,6 +33,11 @@ async def test_tiers_come_from_request_or_key_and_are_told_to_engine_user_and_op
             "flex": {"slo_s": 300.0, "attained": 2, "due": 2},
         }
         assert await nodes.metric('wwwserve_slo_requests_total{result="attained",tier="flex"}') == 2
+        for path in ("/v1/messages", "/v1/responses", "/v1/embeddings", "/v1/rerank", "/invocations"):
+            headers = [(b"authorization", b"Bearer usual"), (b"X-Vllm-Priority", b"-5")]
+            await nodes.ask(0, path=path, headers=headers, store=False)
+            sent = engine.asked[-1]
+            assert (sent.path, sent.header(b"x-vllm-priority"), json.loads(sent.body)["priority"]) == (path, b"2", 2)
 
 
 def test_a_field_that_the_node_sets_replaces_that_of_the_client() -> None:
