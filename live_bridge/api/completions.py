@@ -339,7 +339,7 @@ class CompletionsHandler:
         prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
         used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
         slo_s = 0.0 if is_slow else runner.config.slo_s[facts.tier]
-        self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
+        self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used, stream=facts.stream)
 
     def _learn_size(self, job: InFlightRequest, model: str) -> None:
         if counted := self.sizer.record(job):

@@ -127,18 +127,25 @@ class _Counter(Collector):
 class _Histogram(Collector):
     """A histogram without locks, likewise."""
 
-    def __init__(self, name: str, meaning: str, buckets: tuple[float, ...], registry: CollectorRegistry) -> None:
+    def __init__(
+        self, name: str, meaning: str, buckets: tuple[float, ...], registry: CollectorRegistry, **labels: Iterable[str]
+    ) -> None:
         self._name, self._meaning, self._bounds = name, meaning, buckets
-        self._counts, self._sum = [0] * (len(buckets) + 1), 0.0
+        self._labels = tuple(labels)
+        self._counts = {values: [0] * (len(buckets) + 1) for values in product(*labels.values())}
+        self._sums = dict.fromkeys(self._counts, 0.0)
         registry.register(self)
 
-    def observe(self, value: float) -> None:
-        self._counts[bisect_left(self._bounds, value)] += 1
-        self._sum += value
+    def observe(self, value: float, *labels: str) -> None:
+        self._counts[labels][bisect_left(self._bounds, value)] += 1
+        self._sums[labels] += value
 
     def collect(self) -> list[HistogramMetricFamily]:
-        buckets = zip([*map(str, self._bounds), "+Inf"], accumulate(self._counts), strict=True)
-        return [HistogramMetricFamily(self._name, self._meaning, list(buckets), self._sum)]
+        family = HistogramMetricFamily(self._name, self._meaning, labels=self._labels)
+        for values, counts in self._counts.items():
+            buckets = zip([*map(str, self._bounds), "+Inf"], accumulate(counts), strict=True)
+            family.add_metric(values, list(buckets), self._sums[values])
+        return [family]
 
 
 class _Engines(Collector):
@@ -234,9 +241,10 @@ class NodeMetrics:
         )
         self._ttft = _Histogram(
             "wwwserve_time_to_first_token_seconds",
-            "Time from arrival to the first byte of the answer.",
+            "Time from arrival to the first byte of the answer. Only in a stream is that the first token.",
             buckets=TTFT_BUCKETS,
             registry=self.registry,
+            stream=("true", "false"),
         )
         self._retries = self._counter(
             "wwwserve_retries", "Retries after an execution that failed before its first byte.", {"after": ("local", "peer")}
@@ -371,7 +379,15 @@ class NodeMetrics:
                 self._versions.labels(kind, *(version.get(label) or "" for label in VERSION_LABELS)).set(1.0)
 
     def request(
-        self, outcome: str, latency_s: float, ttft_s: float | None, slo_s: float, tier: str, usage: Usage | None = None
+        self,
+        outcome: str,
+        latency_s: float,
+        ttft_s: float | None,
+        slo_s: float,
+        tier: str,
+        usage: Usage | None = None,
+        *,
+        stream: bool = True,
     ) -> None:
         """Count a finished request of an own client.
 
@@ -386,7 +402,7 @@ class NodeMetrics:
         if outcome == "success":
             self._latency.observe(latency_s)
         if ttft_s is not None:
-            self._ttft.observe(ttft_s)
+            self._ttft.observe(ttft_s, "true" if stream else "false")
         late = latency_s > slo_s
         result = "abandoned"
         if late or outcome not in ABANDONED:

@@ -109,9 +109,9 @@ def test_latency_is_of_whole_answers_and_first_bytes_are_counted_when_there_was_
     shown = samples(metrics)
     assert shown[("wwwserve_e2e_request_latency_seconds_count",)] == 1.0
     assert shown[("wwwserve_e2e_request_latency_seconds_sum",)] == 3.0
-    assert shown[("wwwserve_time_to_first_token_seconds_count",)] == 2.0
-    assert shown[("wwwserve_time_to_first_token_seconds_bucket", ("le", "0.25"))] == 1.0
-    assert shown[("wwwserve_time_to_first_token_seconds_bucket", ("le", "0.5"))] == 2.0
+    assert shown[("wwwserve_time_to_first_token_seconds_count", ("stream", "true"))] == 2.0
+    assert shown[("wwwserve_time_to_first_token_seconds_bucket", ("le", "0.25"), ("stream", "true"))] == 1.0
+    assert shown[("wwwserve_time_to_first_token_seconds_bucket", ("le", "0.5"), ("stream", "true"))] == 2.0
 
 
 @pytest.mark.promise("R11")
@@ -251,3 +251,10 @@ def test_the_dashboard_can_be_imported_anywhere():
         cells = {(x, y) for x in range(index["x"], index["x"] + index["w"]) for y in range(index["y"], index["y"] + index["h"])}
         assert index["x"] + index["w"] <= 24 and not cells & taken, f"{panel['title']} lies over another panel"
         taken |= cells
+
+
+def test_a_whole_answer_is_counted_apart_from_first_tokens():
+    metrics = NodeMetrics()
+    changes = moved(metrics, lambda: metrics.request("success", 9.0, 9.0, 200.0, "flex", stream=False))
+    assert changes["wwwserve_time_to_first_token_seconds_sum", ("stream", "false")] == 9.0
+    assert not any(("stream", "true") in key for key in changes)
