@@ -51,11 +51,14 @@ def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, vec_normalize: VecNo
     exported.reset(math.inf)
     logits = torch.from_numpy(np.array([next_logits(exported, step) for step in steps]))
     was_training = trained.training
+    device = trained.device
     trained.set_training_mode(False)
     try:
+        trained.to("cpu")  # a GPU may multiply in TF32, whose rounding alone exceeds the tolerance
         with torch.no_grad(), torch.random.fork_rng(devices=[]):
-            actions, expected = _rollout(trained, torch.tensor(normalized, device=trained.device))
+            actions, expected = _rollout(trained, torch.tensor(normalized, device="cpu"))
     finally:
+        trained.to(device)
         trained.set_training_mode(was_training)
     if selection:
         logits = logits[..., selection.mask_indices]
@@ -77,4 +80,4 @@ def _rollout(policy: Any, steps: torch.Tensor) -> tuple[torch.Tensor, torch.Tens
         memory[:1] = states
         actions.append(action)
         log_probs.append(log_prob)
-    return torch.stack(actions).cpu(), torch.stack(log_probs).cpu()
+    return torch.stack(actions), torch.stack(log_probs)

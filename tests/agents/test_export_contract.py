@@ -147,3 +147,22 @@ def test_target_kl_ends_an_update_early(algorithm, tmp_path):
 def test_a_name_of_stable_baselines_gets_ours():
     with pytest.raises(ValueError, match="agents.n_steps is Stable-Baselines3's name; set agents.rollout"):
         configure(RunConfig, ["agents.n_steps=8"])
+
+
+@pytest.mark.long
+def test_a_model_on_a_gpu_is_compared_on_the_cpu_and_moved_back(tmp_path):
+    class OnGpu(PPO.policy_aliases["MlpPolicy"]):
+        device = "cpu"
+
+        def to(self, device):
+            self.device = str(device)
+            return self
+
+        def forward(self, observations):
+            actions, values, log_probs = super().forward(observations)
+            return actions, values, log_probs if self.device == "cpu" else log_probs + 1e-3
+
+    model = PPO(OnGpu, MarketVecEnv(configure(RunConfig, SMALL.split()).training_batch(1, 1)), device="cpu")
+    model.policy.to("cuda")
+    export(model, tmp_path / "mine")
+    assert model.policy.device == "cuda"
