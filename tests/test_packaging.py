@@ -180,3 +180,8 @@ def test_another_python_is_named_in_one_line(
     with pytest.raises(SystemExit, match="2"), packages.explained("train.py"):
         pass
     assert capsys.readouterr().err == f"train.py: needs Python 3.11 to 3.14, got 3.{version[1]}\n"
+
+
+def test_an_advised_local_git_url_has_the_host_that_older_pips_need(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(packages, "origin", lambda _: {"url": "file:///src/w", "vcs_info": {"vcs": "git", "commit_id": "abc"}})
+    assert packages.install_command("orjson") == "pip install 'wwwserve[live] @ git+file://localhost/src/w@abc'"

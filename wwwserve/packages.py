@@ -82,11 +82,12 @@ def _requirement(distribution: Distribution, extra: str) -> str:
     source = origin(distribution)
     url = source.get("url")
     if not url:
-        return shlex.quote(f".{extra}") + " in a clone of the repository"
+        return shlex.quote(f".{extra}") + "  # in a clone of the repository"
     if "dir_info" in source:
         folder = Path(unquote(urlsplit(url).path), source.get("subdirectory", ""))
         return ("-e " if source["dir_info"].get("editable") else "") + shlex.quote(f"{folder}{extra}")
     if vcs := source.get("vcs_info"):
+        url = re.sub("^file:///", "file://localhost/", url)  # pip 23.2 rejects such a URL without a host
         url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
     if subdirectory := source.get("subdirectory"):
         url += f"#subdirectory={subdirectory}"
@@ -104,4 +105,6 @@ def install_command(module: str) -> str:
                 extra = re.search(r"extra == .([\w-]+)", requirement)
                 return "pip install " + _requirement(one, f"[{extra[1]}]" if extra else "")
     checkout = Path(__file__).resolve().parents[1]
-    return f"pip install {package}" if ours or not (checkout / "pyproject.toml").is_file() else f"pip install -e {checkout}"
+    if ours or not (checkout / "pyproject.toml").is_file():
+        return f"pip install {package}"
+    return f"pip install -e {shlex.quote(str(checkout))}"

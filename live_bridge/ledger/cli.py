@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import filecmp
 import re
+import shlex
 import signal
 import sys
 import time
@@ -267,7 +268,8 @@ async def _backup(args: argparse.Namespace) -> int:
     for target in ledgers.values():
         store = SqliteStore(target, make=False)
         try:
-            _say(f"{target}: {(await store.head()).place + 1} entries; `live_bridge ledger audit {target}` verifies them")
+            command = f"live_bridge ledger audit {shlex.quote(str(target))}"
+            _say(f"{target}: {(await store.head()).place + 1} entries; `{command}` verifies them")
             await _report_age(str(target), store, read_genesis((await store.journal(0, 1))[0].body))
         finally:
             await store.close()
@@ -299,7 +301,7 @@ async def _pay(args: argparse.Namespace) -> int:
             if len(payees) != 1 or len(args.payee) < 8:
                 raise UserError(
                     f"command line: ACCOUNT must be at least 8 characters that begin one account, got {args.payee!r}, "
-                    f"which begins {len(payees)}; `live_bridge ledger accounts {url}` lists them"
+                    f"which begins {len(payees)}; `live_bridge ledger accounts {shlex.quote(url)}` lists them"
                 )
             order = TransactionSigner(load(key), ledger.genesis.domain).write(Pay(payees[0], round(args.credits * MICRO)))
             try:

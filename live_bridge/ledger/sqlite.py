@@ -9,6 +9,7 @@ import asyncio
 import fcntl
 import gzip
 import os
+import shlex
 import shutil
 import sqlite3
 import zlib
@@ -251,7 +252,8 @@ class SqliteStore:
             if not has_log and _pragma(self._db, "application_id") not in {0, self._number}:
                 raise StoreError(
                     f"{self._path}: is an incomplete copy of a ledger in use; copy it with `live_bridge ledger backup`. To go on "
-                    f"without its latest payments: `live_bridge ledger backup {self._path} NEW_FOLDER`, and use that"
+                    f"without its latest payments: `live_bridge ledger backup {shlex.quote(str(self._path))} NEW_FOLDER`, "
+                    "and use that"
                 )
             for statement in TABLES:
                 self._db.execute(statement if STRICT else statement.removesuffix(" STRICT"))

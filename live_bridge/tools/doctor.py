@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import os
+import shlex
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import chdir, suppress
@@ -389,7 +390,7 @@ class Doctor:
             return "not checked: no node to join has named it"
         if settings.ledger.storage != "sqlite":
             return f"the node keeps it in {settings.ledger.storage}"
-        return f"the node keeps it; `live_bridge ledger audit {settings.data_dir}/ledger.sqlite` verifies it"
+        return f"the node keeps it; `live_bridge ledger audit {shlex.quote(str(settings.data_dir))}/ledger.sqlite` verifies it"
 
     def _describe_silent_keeper(self) -> str:
         from live_bridge.network.roster import Roster
