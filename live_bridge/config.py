@@ -20,10 +20,11 @@ from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
 from wwwserve.agents.policies.registry import TARGET_POLICY as TARGET_POLICY  # noqa: PLC0414
-from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load_checked, read_yaml, validate
+from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, flatten, load_checked, read_yaml, roofline, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import source_of
 from wwwserve.conf.market_choice import MarketChoice, choose_market
+from wwwserve.conf.model_shape import read_shape
 from wwwserve.conf.validation import warn_once
 from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN, game_of
 from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
@@ -747,13 +748,24 @@ def load_profile(name: str) -> EngineProfile:
     return load_checked(EngineProfile, "serving", name).for_engine_model(2)
 
 
+def with_card_defaults(profile: EngineProfile, name: str, kind: str) -> EngineProfile:
+    """Apply the engine's default limits of a batch on the GPU that a shipped profile or a description names."""
+    limits = ADAPTERS[kind].batch_limits(re.split("[_:]", name)[0].lower())
+    if not limits or name.lower().endswith(YAML):
+        return profile
+    if not roofline.is_description(name):
+        return replace(profile, max_num_seqs=limits[0], max_num_batched_tokens=limits[1])
+    _, model, options = roofline.parse(name)
+    if read_shape(model, options.quantization).architecture.state_bytes:  # memory limits the batch
+        return profile
+    return replace(profile, max_num_seqs=options.max_num_seqs or limits[0])
+
+
 def engine_profile(settings: EngineSettings) -> EngineProfile:
     """Load the profile of the node's engine, with the limits of a batch that it runs with."""
     profile = load_profile(settings.profile)
     if not settings.profile.endswith(".yaml"):  # those are measured
-        limits = ADAPTERS[settings.kind].batch_limits(settings.profile.partition("_")[0])
-        if limits:
-            profile = replace(profile, max_num_seqs=limits[0], max_num_batched_tokens=limits[1])
+        profile = with_card_defaults(profile, settings.profile, settings.kind)
         profile = with_scheduler_args(profile, [*settings.launch_command, *settings.launch_args])
     seqs = settings.max_num_seqs or profile.max_num_seqs
     tokens = settings.max_num_batched_tokens or profile.max_num_batched_tokens

@@ -9,8 +9,10 @@ import orjson
 
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.prometheus import BadMetricError, MetricsPage
+from wwwserve.conf.roofline import GPUS
 from wwwserve.former_names import grown_from
 from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.market.profile import MAX_BATCH
 
 ADAPTERS: dict[str, "Adapter"] = {}
 """By the value of `engine.kind`."""
@@ -140,7 +142,8 @@ class Vllm(Adapter):
         return f"vLLM {page['version']}" if isinstance(page, dict) and "version" in page else super().version(page)
 
     def batch_limits(self, card: str) -> tuple[int, int] | None:
-        return (1024, 8192) if card in {"h100", "h200", "rtxpro6000"} else None  # 70 GiB or more, except the A100
+        gpu = GPUS.get(card)
+        return (gpu.sequences, gpu.batched_tokens) if gpu and gpu.sequences > MAX_BATCH else None
 
 
 class Sglang(Adapter):

@@ -42,6 +42,11 @@ class Gpu:
     batched_tokens: int = 2048  # vLLM's default
     is_estimate: bool = False  # the efficiencies are assumed; others follow the checked profiles of conf/serving
 
+    @property
+    def sequences(self) -> int:
+        """VLLM's default for max_num_seqs: higher from 70 GiB, except on the A100."""
+        return 1024 if self.batched_tokens > 2048 else 256
+
 
 GPUS = {
     "a10g": Gpu(22.1, 600, 0.85, 70, 0.8, 8, 1.0, has_fp8=False, is_estimate=True),
@@ -140,7 +145,7 @@ def _reserved_bytes(gpu: Gpu, shape: ModelShape, options: Options) -> float:
 
     The constants follow logs of vLLM 0.19 on H100s: github.com/llm-d-incubation/llm-d-planner at fbd6851, accuracy/results.
     """
-    sequences = options.max_num_seqs or (1024 if gpu.batched_tokens > 2048 else 256)  # vLLM's defaults
+    sequences = options.max_num_seqs or gpu.sequences
     activations = max(15.5 * shape.architecture.vocabulary * sequences, 0.75 * _GIB)  # they peak in the sampler
     graphs_and_runtime = 1.25 * _GIB
     expert_buffers = 0.5 * _GIB if shape.expert_bytes else 0.0

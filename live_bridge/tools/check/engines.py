@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile
+from live_bridge.config import load_profile, with_card_defaults
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.process import EngineProcess, check_paced, command, paced_command
 from live_bridge.engine.vllm_args import config_args, data_parallel_ranks, flags, option, option_text, with_scheduler_args
@@ -156,7 +156,7 @@ def estimated_profile(engine: Engine) -> EngineProfile:
         profile = load_profile(with_options(name, options | {"max_num_seqs": int(option(args, "--max-num-seqs") or places)}))
         places = min(places, profile.max_num_seqs * data_parallel_ranks(args))  # recurrent states may leave fewer than the flag
     else:
-        profile = load_profile(name)
+        profile = with_card_defaults(load_profile(name), name, "vllm")
         if options:
             warn_once(f"--vllm-args: the profile {name} is fixed, and ignores {', '.join(options)}; use --profiles GPU:MODEL")
     profile = with_scheduler_args(profile, args)

@@ -336,3 +336,21 @@ def test_a_dry_run_names_all_that_a_host_lacks(tmp_path, monkeypatch, capsys):
     assert cli.main(["check", "--dry-run", "--model", "m", "--python", python]) == 2
     driver, compiler, headers = capsys.readouterr().err.splitlines()[-3:]
     assert "a driver for CUDA 13.0" in driver and "build-essential" in compiler and "python3.12-dev" in headers
+
+
+@pytest.mark.parametrize(
+    ("name", "places", "tokens"),
+    [
+        ("h100_qwen3_8b", 1024, 8192),
+        ("H100:{}", 1024, 8192),
+        ("b200:{}", 1024, 16384),
+        ("a100-80gb:{}", 256, 2048),
+        ("h100:{}:max_num_seqs=300:max_num_batched_tokens=512", 300, 512),
+    ],
+)
+def test_a_card_has_the_defaults_of_vllm_however_it_is_named(tmp_path, name, places, tokens):
+    (tmp_path / "config.json").write_text(json.dumps(LLAMA_8B))
+    name = name.format(tmp_path)
+    profile = engine_profile(node_settings(None, {"engine.profile": name}).engine)
+    assert (profile.max_num_seqs, profile.max_num_batched_tokens) == (places, tokens)
+    assert engines.estimated_profile(engines.described([name], 1, [], tmp_path)[0]).max_num_batched_tokens == tokens
