@@ -52,7 +52,8 @@ def command(python: str, model: str, url: str, words: Sequence[str]) -> list[str
     """
     found = _interpreter(python)
     is_recent = any(Path(found).parent.parent.glob(f"lib*/python*/*-packages/{SERVER_MODULE.replace('.', '/')}.py"))
-    return [found, "-m", SERVER_MODULE if is_recent else FORMER_SERVER_MODULE, "--model", model, *_address(url, words), *words]
+    module = SERVER_MODULE if is_recent else FORMER_SERVER_MODULE
+    return [found, "-m", module, *_required("--model", model, words), *_address(url, words), *words]
 
 
 def paced_command(python: str, pace: Pace, url: str, args: Sequence[str]) -> list[str]:
@@ -104,10 +105,18 @@ def _address(url: str, args: Sequence[str]) -> list[str]:
     host = parts.hostname
     port = str(parts.port or 80)
     for flag, value in (("--host", host), ("--port", port)):
-        given = option_text(args, flag)
+        given = option_text([flag, value, *args], flag)
         if given and given != value:
             warn_once(f"vLLM's arguments: {flag} {given} overrides {url}, at which the node calls it; change engine.url instead")
-    return ["--host", host, "--port", port]
+    return [*_required("--host", host, args), *_required("--port", port, args)]
+
+
+def _required(flag: str, value: str, args: Sequence[object]) -> list[str]:
+    """Return an argument that follows from the node's settings, and warn if it overrides the owner's --config."""
+    given = option_text(args, flag)
+    if given and given != option_text([flag, value, *args], flag):
+        warn_once(f"vLLM's arguments: the node needs {flag} {value}, which overrides {given} in --config; remove it there")
+    return [flag, value]
 
 
 def environment_of(args: Sequence[str]) -> dict[str, str]:
@@ -139,7 +148,7 @@ def _nvcc_release(nvcc: str) -> tuple[int, ...]:
 
 def launch_args(engine: EngineSettings) -> list[str]:
     """Return the command of an engine that is the node's child process; errors as in `command`."""
-    scheduling = ["--scheduling-policy", "priority"] if engine.priority_scheduling else []
+    scheduling = _required("--scheduling-policy", "priority", engine.launch_args) if engine.priority_scheduling else []
     args = [*scheduling, *map(str, engine.launch_args)]
     if engine.kind == "paced":
         pace = Pace(engine_profile(engine), engine.paced_slowdown, engine.paced_noise)

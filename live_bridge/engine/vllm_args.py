@@ -27,7 +27,7 @@ _OPTIONS = {
     "--num-gpu-blocks-override", "--kv-cache-dtype", "--kv-cache-memory-bytes", "--device-ids", "--attention-backend",
     "--async-scheduling", "--no-async-scheduling", "--enable-sleep-mode", "--no-enable-sleep-mode", "--enable-cumem-allocator",
     "--no-enable-cumem-allocator", "--enforce-eager", "--dtype", "--no-enable-chunked-prefill", "--hf-overrides", "--revision",
-    "--load-format", "--language-model-only", "--cpu-offload-gb",
+    "--load-format", "--language-model-only", "--cpu-offload-gb", "--max-num-active-seqs", "--scheduling-policy",
 }  # fmt: skip
 """Those that we read. vLLM accepts any beginning of a name that fits only one option."""
 _FLAG = re.compile(r"--?[A-Za-z]")
@@ -56,11 +56,28 @@ def config_args(args: Sequence[object]) -> list[str]:
     return expanded
 
 
+def _readable_config_args(args: Sequence[object]) -> list[str]:
+    with suppress(UserError):  # the file of a command may lie in a container
+        return config_args(args)
+    return []
+
+
+def with_defaults(defaults: Sequence[str], args: Sequence[str]) -> list[str]:
+    """Put defaults before an owner's arguments, except those that the file of --config sets: any argument beats that file."""
+    in_file = {flag.replace("--no-", "--") for flag in flags(_readable_config_args(args))}
+    kept = []
+    flag = ""
+    for word in defaults:
+        if _FLAG.match(word):
+            flag = word.partition("=")[0]
+        if flag not in in_file:
+            kept.append(word)
+    return [*kept, *args]
+
+
 def _parse(args: Sequence[object]) -> dict[str, str]:
     """Return the last value of each option by its full name, in the order in which they take effect."""
-    words = [*map(str, args)]
-    with suppress(UserError):  # the file of a command may lie in a container
-        words = config_args(words) + words
+    words = [*_readable_config_args(args), *map(str, args)]
     values: dict[str, str] = {}
     for word, following in zip(words, [*words[1:], ""], strict=False):
         if word.startswith("-q") and word[2:3].isalpha():
@@ -119,6 +136,15 @@ def option(args: Sequence[object], *names: str) -> float | None:
     return None
 
 
+def running_limit(args: Sequence[object]) -> int:
+    """Return how many requests one rank runs at once; 0 if vLLM chooses."""
+    return int(option(args, "--max-num-active-seqs") or option(args, "--max-num-seqs") or 0)
+
+
+def parallel_size(args: Sequence[object], kind: str) -> int:
+    return max(int(option(args, f"--{kind}-parallel-size") or 1), 1)
+
+
 def with_scheduler_args(profile: EngineProfile, args: Sequence[object]) -> EngineProfile:
     """Apply the arguments whose effect does not depend on the model. Each data-parallel rank has its own batch and KV cache."""
     is_async = switch(args, "async-scheduling")
@@ -126,7 +152,7 @@ def with_scheduler_args(profile: EngineProfile, args: Sequence[object]) -> Engin
     kv_tokens = ranks * (option(args, "--num-gpu-blocks-override") or 0) * (option(args, "--block-size") or BLOCK_TOKENS)
     return replace(
         profile,
-        max_num_seqs=ranks * int(option(args, "--max-num-seqs") or profile.max_num_seqs),
+        max_num_seqs=ranks * (running_limit(args) or profile.max_num_seqs),
         max_num_batched_tokens=int(option(args, "--max-num-batched-tokens") or profile.max_num_batched_tokens),
         kv_blocks=int(kv_tokens // BLOCK_TOKENS or profile.kv_blocks),
         async_scheduling=profile.async_scheduling if is_async is None else int(is_async),

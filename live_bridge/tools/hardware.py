@@ -10,13 +10,25 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from live_bridge.engine.process import KERNELS_ADVICE, can_compile_kernels, environment_of, find_python
-from live_bridge.engine.vllm_args import attention_backend, config_args, data_parallel_ranks, flags, option, option_text
+from live_bridge.engine.vllm_args import (
+    attention_backend,
+    config_args,
+    data_parallel_ranks,
+    flags,
+    option,
+    option_text,
+    parallel_size,
+    running_limit,
+    with_defaults,
+)
 from live_bridge.errors import UserError
 from wwwserve.conf import ConfigError
 from wwwserve.conf.checkpoint import read_checkpoint
-from wwwserve.conf.roofline import MEMORY_UTILIZATION
+from wwwserve.conf.model_shape import read_shape
+from wwwserve.conf.roofline import MEMORY_UTILIZATION, Parallelism
 
 INSTALL = "`pip install 'vllm>=0.32,<0.33'` installs vLLM for NVIDIA GPUs, and `make vllm` the build for this host"
 MEMORY_SHARE = 0.9
@@ -134,6 +146,9 @@ class Hardware:
     def check_launch(self, model: str, args: Sequence[str], placement: Placement) -> None:
         """Refuse a launch that would fail."""
         config_args(args)
+        if running_limit(args) > (slots := option(args, "--max-num-seqs") or math.inf):
+            rule = f"must be at most --max-num-seqs, {slots:g}, got {running_limit(args)}"
+            raise UserError(f"vLLM's arguments: --max-num-active-seqs {rule}; lower it")
         self.check_memory(model, args, placement)
         for gpu in placement.gpus:
             if self.lacks_kernels and (reason := _why_flashinfer(gpu.capability, args)):
@@ -146,7 +161,7 @@ class Hardware:
         """Refuse a model whose folder is missing, or for which the GPUs are occupied or too small."""
         if model.startswith(("/", ".")) and not Path(model).exists():
             raise UserError(f"{model}: does not exist; name the folder of a model, or a model of the Hugging Face Hub")
-        share = memory_share([*placement.args, *args])
+        share = memory_share(with_defaults(placement.args, args))
         for gpu in placement.gpus:
             if gpu.free_gib < (needed_gib := share * placement.sharers * gpu.total_gib):
                 raise UserError(
@@ -157,10 +172,10 @@ class Hardware:
             share = 1.0 / placement.sharers
         room_gib = share * len(placement.gpus) * min((gpu.total_gib for gpu in placement.gpus), default=0.0)
         may_shrink = any(flag.startswith(_MAY_SHRINK_WEIGHTS) for flag in flags(args))
-        if room_gib and not may_shrink and (weights_gib := _weight_bytes(model) / 2**30) > room_gib:
+        if room_gib and not may_shrink and (weights_gib := len(placement.gpus) * _weight_gib_per_gpu(model, args)) > room_gib:
             raise UserError(
                 f"{model}: its weights need {weights_gib:.1f} GiB, but an engine on {placement.label} has {room_gib:.1f}; "
-                "choose a smaller model, or use more GPUs"
+                "choose a smaller model, or split it with --tensor-parallel-size: each data-parallel rank holds a copy"
             )
 
 
@@ -174,6 +189,21 @@ def _why_flashinfer(capability: tuple[int, ...], args: Sequence[str]) -> str:
     if dtype in ("fp8_e5m2", "nvfp4", "nvfp4_4over6") or (dtype in ("fp8", "fp8_e4m3") and capability[0] != 9):
         return f"with --kv-cache-dtype {dtype}"
     return "by default on this card" if capability[0] == 10 and dtype in ("auto", "float16", "bfloat16") else ""
+
+
+def _weight_gib_per_gpu(model: str, args: Sequence[str]) -> float:
+    try:
+        shape = read_shape(model)
+        expert_share = shape.expert_bytes / shape.total_bytes
+    except ConfigError:  # assume the best
+        expert_share = 1.0 if any("expert" in key for key in _config_of(model)) else 0.0
+    return _weight_bytes(model) / 2**30 * parallelism(args).weight_share(expert_share) / parallel_size(args, "tensor")
+
+
+def _config_of(model: str) -> dict[str, Any]:
+    with suppress(ConfigError):
+        return read_checkpoint(model).config
+    return {}
 
 
 def _weight_bytes(model: str) -> float:
@@ -255,9 +285,19 @@ def memory_share(args: Sequence[object]) -> float:
     return option(args, "--gpu-memory-utilization") or MEMORY_UTILIZATION
 
 
+def parallelism(args: Sequence[object]) -> Parallelism:
+    return Parallelism(
+        pipeline=parallel_size(args, "pipeline"),
+        data=parallel_size(args, "data"),
+        prefill_context=parallel_size(args, "prefill-context"),
+        decode_context=parallel_size(args, "decode-context"),
+        ranks=data_parallel_ranks(args),
+    )
+
+
 def gpus_per_engine(args: Sequence[object]) -> int:
     """Return how many GPUs of this host an engine takes."""
-    per_rank = math.prod(option(args, f"--{kind}-parallel-size") or 1 for kind in ("tensor", "pipeline", "prefill-context"))
+    per_rank = math.prod(parallel_size(args, kind) for kind in ("tensor", "pipeline", "prefill-context"))
     hosts = option(args, "--nnodes") or 1
     if hosts > 1:
         return max(int(per_rank * (option(args, "--data-parallel-size") or 1) / hosts), 1)

@@ -90,6 +90,21 @@ class Options:
     kv_cache_memory_bytes: Annotated[int, Field(ge=1)] | None = None  # on each GPU
 
 
+@dataclass(frozen=True)
+class Parallelism:
+    """vLLM's sizes beside `tp`."""
+
+    pipeline: int = 1
+    data: int = 1
+    prefill_context: int = 1
+    decode_context: int = 1  # splits the KV cache, and takes no further GPUs
+    ranks: int = 1  # of `data`, those that answer at one URL
+
+    def weight_share(self, expert_share: float) -> float:
+        """Return the share of the weights on `tp` GPUs. Data and prefill-context ranks split the experts, and copy the rest."""
+        return (1.0 - expert_share + expert_share / (self.data * self.prefill_context)) / self.pipeline
+
+
 def is_description(name: str) -> bool:
     return _DESCRIPTION.fullmatch(name) is not None and not name.lower().endswith((".yaml", ".yml"))
 
@@ -238,8 +253,9 @@ def _assumptions(gpu: Gpu, shape: ModelShape, options: Options, kv_tokens: int) 
     return notes
 
 
-def derive_profile(description: str) -> dict[str, Any]:
-    """Return the values that a file of conf/serving would have. Raises ConfigError."""
+def derive_profile(description: str, parallel: Parallelism | None = None) -> dict[str, Any]:
+    """Return the values that a file of conf/serving would have; the limits of a batch are one rank's. Raises ConfigError."""
+    parallel = parallel or Parallelism()
     gpu, model, options = parse(description)
     shape = read_shape(model, options.quantization)
     for warning in shape.warnings:
@@ -247,7 +263,12 @@ def derive_profile(description: str) -> dict[str, Any]:
     heads = shape.architecture.heads
     if heads % options.tp:
         raise ConfigError(f"{description}: tp must divide the {heads} attention heads, got {options.tp}; correct it")
-    kv_tokens, sequences = _capacity(description, gpu, shape, options)
+    held_bytes = shape.total_bytes * parallel.weight_share(shape.expert_bytes / shape.total_bytes)
+    kv_tokens, sequences = _capacity(description, gpu, replace(shape, total_bytes=held_bytes), options)
+    notes = _assumptions(gpu, shape, options, kv_tokens)
+    kv_tokens = parallel.ranks * (options.kv_tokens or kv_tokens * parallel.pipeline * parallel.decode_context)
+    # speed and price are those of tensor parallelism on as many GPUs
+    options = replace(options, tp=options.tp * parallel.pipeline * parallel.prefill_context * parallel.ranks)
     is_unusual = shape.quantization != "none" or shape.expert_bytes or shape.architecture.state_bytes or shape.warnings
     return {name: float(f"{cost:.4g}") for name, cost in _costs(gpu, shape, options).items()} | {
         "kv_blocks": min(kv_tokens // _BLOCK_TOKENS, 10_000_000),
@@ -259,7 +280,7 @@ def derive_profile(description: str) -> dict[str, Any]:
         "start_s": 47.0 if options.tp == 1 else 98.0,  # as in conf/serving
         "provenance": "roofline",
         "error": 0.4 if gpu.is_estimate or options.tp > 1 or is_unusual else 0.25,
-        "source": "; ".join(_assumptions(gpu, shape, options, kv_tokens) + shape.warnings),
+        "source": "; ".join(notes + shape.warnings),
     }
 
 

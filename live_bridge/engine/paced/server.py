@@ -20,6 +20,7 @@ from vllm.v1.outputs import ModelRunnerOutput
 
 from live_bridge.engine.paced.model import EOS, WORD_IDS, write_model
 from live_bridge.engine.paced.pace import Chunk, Pace, StepClock, step_s
+from live_bridge.engine.vllm_args import with_defaults
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = init_logger("vllm.paced")
@@ -151,20 +152,22 @@ def serve(pace: str, args: Sequence[str], launched_s: float) -> None:
     profile = PacedExecutor.pace.profile
     with tempfile.TemporaryDirectory(prefix="paced_vllm_") as folder:
         write_model(Path(folder))
-        sys.argv[1:] = [
+        required = [
             f"--model={folder}",
-            "--served-model-name=paced",
             f"--distributed-executor-backend={__name__}.{PacedExecutor.__name__}",
             f"--block-size={BLOCK_TOKENS}",
             f"--num-gpu-blocks-override={profile.kv_blocks + 1}",  # vLLM reserves a null block
+            "--max-logprobs=0",
+            "--enforce-eager",
+        ]
+        defaults = [
+            "--served-model-name=paced",
             f"--max-model-len={min(MAX_CONTEXT, BLOCK_TOKENS * profile.kv_blocks)}",
             f"--max-num-seqs={profile.max_num_seqs}",
             f"--max-num-batched-tokens={profile.max_num_batched_tokens}",
-            "--max-logprobs=0",
             "--stream-interval=4",
-            "--enforce-eager",
             "--enable-prompt-tokens-details",
             "--disable-uvicorn-access-log",
-            *args,
         ]
+        sys.argv[1:] = [*required, *with_defaults(defaults, args)]
         entry.main()

@@ -13,24 +13,34 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile, with_card_defaults
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.process import EngineProcess, check_paced, command, paced_command
-from live_bridge.engine.vllm_args import config_args, data_parallel_ranks, flags, option, option_text, with_scheduler_args
+from live_bridge.engine.vllm_args import (
+    config_args,
+    data_parallel_ranks,
+    flags,
+    option,
+    option_text,
+    parallel_size,
+    with_defaults,
+    with_scheduler_args,
+)
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, select_devices
+from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, parallelism, select_devices
 from live_bridge.tools.local_cluster import reserve_ports
 from live_bridge.tools.real_engines import POLL_S, Server, settings_of
 from wwwserve.conf import ConfigError
-from wwwserve.conf.roofline import GPUS, is_description, with_options
+from wwwserve.conf.roofline import GPUS, derive_profile, is_description, with_options
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
 CONTEXT = 2048
 """Tokens of a prompt and its answer."""
+PLACES = 64
 SERVING_ARGS = (
     *("--served-model-name", "m"),  # any engine may execute a request
-    *("--max-model-len", str(CONTEXT), "--max-num-seqs", "64"),
+    *("--max-model-len", str(CONTEXT), "--max-num-seqs", str(PLACES)),
     *("--stream-interval", "4", "--scheduling-policy", "priority"),
 )
 CORE_COST_PER_HOUR = 0.05
@@ -101,14 +111,14 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
         select_devices(placement.gpus, args)
         host.check_launch(model, args, placement)
         url = f"http://127.0.0.1:{port}"
-        all_args = [*SERVING_ARGS, *placement.args, *args]
+        all_args = _serving_args(args, placement.args)
         label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
         files = sorted((file.name, file.stat().st_mtime_ns) for file in Path(model).glob("*") if file.is_file())
         engines.append(
             Engine(
                 label,
-                _switched(url, folder, number),
-                identity=[label, placement.prefix, all_args, files],
+                _switched(url, folder, number, all_args),
+                identity=[label, placement.prefix, all_args, files, *config_args(args)],
                 context=int(option(all_args, "--max-model-len") or CONTEXT),
                 usual_cost_per_hour=usual_cost(placement),
                 command=[*placement.prefix, *command(host.python, model, url, all_args)],
@@ -120,15 +130,22 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
     return engines
 
 
+def _serving_args(args: Sequence[str], of_placement: Sequence[str] = ()) -> list[str]:
+    defaults = [*SERVING_ARGS, *of_placement]
+    if (active := option(args, "--max-num-active-seqs") or 0) > PLACES:  # vLLM would refuse to start
+        defaults += ["--max-num-seqs", f"{active:.0f}"]
+    return with_defaults(defaults, args)
+
+
 def described(names: Sequence[str], count: int | None, args: Sequence[str], folder: Path) -> list[Engine]:
     """Return engines with these profiles in turn, and without a command. Raises ConfigError, UserError."""
     config_args(args)
-    all_args = [*SERVING_ARGS, *args]
+    all_args = _serving_args(args)
     context = int(option(all_args, "--max-model-len") or CONTEXT)
     engines = []
     for number, port in enumerate(reserve_ports(count or max(len(names), 2))):
         name = names[number % len(names)]
-        settings = _switched(f"http://127.0.0.1:{port}", folder, number)
+        settings = _switched(f"http://127.0.0.1:{port}", folder, number, all_args)
         engine = Engine(name, settings, [], context, description=name, args=all_args)
         engines.append(replace(engine, usual_cost_per_hour=estimated_profile(engine).cost_per_hour))
     return engines
@@ -140,7 +157,7 @@ def paced(engine: Engine, python: str, overrides: dict[str, Any]) -> Engine:
     pace = Pace(estimated_profile(engine), settings.paced_slowdown, settings.paced_noise)
     label = f"vLLM {check_paced(python)}, paced like {engine.description}"
     launch = paced_command(python, pace, settings.url, engine.args)
-    return replace(engine, label=label, identity=[label, repr(pace), engine.args], command=launch)
+    return replace(engine, label=label, identity=[label, repr(pace), engine.args, *config_args(engine.args)], command=launch)
 
 
 def estimated_profile(engine: Engine) -> EngineProfile:
@@ -149,11 +166,12 @@ def estimated_profile(engine: Engine) -> EngineProfile:
         raise ConfigError(f"the speed of {engine.label} is unknown")
     name, args = engine.description, engine.args
     if unknown := [flag for flag in flags(args) if flag.startswith(_NOT_ESTIMATED)]:
-        warn_once(f"--vllm-args: the estimate does not model {', '.join(unknown)}; only a calibration on GPUs measures that")
+        warn_once(f"--vllm-args: the estimate of speed ignores {', '.join(unknown)}; only a calibration on GPUs measures that")
     options = _model_options(args)
     places = MAX_BATCH
     if is_description(name):
-        profile = load_profile(with_options(name, options | {"max_num_seqs": int(option(args, "--max-num-seqs") or places)}))
+        options["max_num_seqs"] = int(option(args, "--max-num-seqs") or places)
+        profile = EngineProfile(**derive_profile(with_options(name, options), parallelism(args)))
         places = min(places, profile.max_num_seqs * data_parallel_ranks(args))  # recurrent states may leave fewer than the flag
     else:
         profile = with_card_defaults(load_profile(name), name, "vllm")
@@ -165,9 +183,8 @@ def estimated_profile(engine: Engine) -> EngineProfile:
 
 def _model_options(args: Sequence[str]) -> dict[str, object]:
     """Translate the arguments whose effect depends on the model into options of a description."""
-    gpus = gpus_per_engine(args)
     options = {
-        "tp": gpus if gpus > 1 else None,
+        "tp": int(option(args, "--tensor-parallel-size") or 0),
         "quantization": _QUANTIZED_AT_LOAD.get(option_text(args, "--quantization").partition("_")[0]),
         "kv_cache_dtype": option_text(args, "--kv-cache-dtype"),
         "kv_cache_memory_bytes": int(option(args, "--kv-cache-memory-bytes") or 0),
@@ -180,13 +197,14 @@ def _description(model: str, placement: Placement, args: Sequence[str]) -> str:
     cards = {_card(gpu.name) for gpu in placement.gpus}
     if len(cards) != 1 or not all(cards):
         return ""
-    return f"{cards.pop()}:{model}:tp={len(placement.gpus)}:gpu_memory_utilization={memory_share(args)}"
+    return f"{cards.pop()}:{model}:tp={parallel_size(args, 'tensor')}:gpu_memory_utilization={memory_share(args)}"
 
 
-def _switched(url: str, folder: Path, number: int) -> dict[str, Any]:
+def _switched(url: str, folder: Path, number: int, args: Sequence[str]) -> dict[str, Any]:
     """Return the settings with which a node starts and stops a supervised engine."""
     switch = str(_switch_file(folder, number))
-    settings: dict[str, Any] = {"kind": "vllm", "url": url, "priority_scheduling": True}
+    has_priorities = option_text(args, "--scheduling-policy") == "priority"
+    settings: dict[str, Any] = {"kind": "vllm", "url": url, "priority_scheduling": has_priorities}
     settings |= {"start_command": ["touch", switch], "stop_command": ["rm", "-f", switch]}
     return settings | {"start_timeout_s": TIMEOUT_S, "stop_timeout_s": TIMEOUT_S}
 

@@ -18,7 +18,7 @@ from typing import Any
 
 from live_bridge.config import load_profile
 from live_bridge.engine.log_files import last_lines
-from live_bridge.engine.vllm_args import option
+from live_bridge.engine.vllm_args import option, running_limit
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.private_files import write_private
@@ -155,9 +155,10 @@ class Steps:
         args += [f"--report={profile.with_suffix('.json')}"]
         args += [f"--loaded-s={span_s}", f"--held-out-s={span_s / 3}", f"--mean-prompt={demand.MEAN_PROMPT}"]
         args += [f"--mean-output={min(4 * span_s, 240)}"]  # answers must be short beside the run
-        for name in ("--max-num-seqs", "--max-num-batched-tokens"):
-            if value := option(engine.command, name):
-                args.append(f"{name}={value:.0f}")
+        if places := running_limit(engine.command):
+            args.append(f"--max-num-seqs={places}")
+        if tokens := option(engine.command, "--max-num-batched-tokens"):
+            args.append(f"--max-num-batched-tokens={tokens:.0f}")
         if server.engine.api_key_file or server.engine.inherited_key:
             args.append(f"--key-file={server.engine.api_key_file or '/dev/stdin'}")
         log = profile.with_suffix(".log")

@@ -15,6 +15,7 @@ from live_bridge.tools.hardware import gpus_per_engine
         ("--max-num-seqs 16 -dp 4 -dpl 2 -dph", 32, 2),
         ("--max-num-seqs 16 -dp 4 -dpn 0", 16, 1),
         ("--max-num-seqs 16 -tp 4 --nnodes 2", 16, 2),
+        ("--max-num-active-seqs 4 --max-num-seqs 16 -dp 2", 8, 2),
         ("-tp 1 --config vllm.yaml", 8, 1),
         ("--max-num-seqs 16 --config=vllm.yaml", 16, 1),
         ("--max-num-seqs 16 --config in_a_container.yaml", 16, 1),

@@ -106,6 +106,13 @@ def test_an_engine_is_described_by_its_share_of_the_gpus(tmp_path):
         ("--gpu-memory-utilization 0.57", "kv_blocks", 0.5),
         ("-q fp8", "weight_read_s", 0.63),
         ("-tp 2", "cost_per_hour", 2),
+        ("-dp 3", "cost_per_hour", 3),
+        ("-dp 3", "kv_blocks", 3),
+        ("-pp 2", "kv_blocks", 2.27),
+        ("-pcp 2", "kv_blocks", 1),
+        ("-pcp 2 -dcp 2", "kv_blocks", 2),
+        ("--max-num-active-seqs 16", "max_num_seqs", 0.25),
+        ("--max-num-active-seqs 128", "max_num_seqs", 2),
     ],
 )
 def test_an_estimate_follows_the_arguments_of_vllm(tmp_path, args, field, ratio):
@@ -354,3 +361,13 @@ def test_a_card_has_the_defaults_of_vllm_however_it_is_named(tmp_path, name, pla
     profile = engine_profile(node_settings(None, {"engine.profile": name}).engine)
     assert (profile.max_num_seqs, profile.max_num_batched_tokens) == (places, tokens)
     assert engines.estimated_profile(engines.described([name], 1, [], tmp_path)[0]).max_num_batched_tokens == tokens
+
+
+def test_the_owners_config_file_overrides_the_defaults_of_a_check(tmp_path, caplog):
+    file = tmp_path / "vllm.yaml"
+    file.write_text("{max_num_seqs: 16, max-model-len: 8192, gpu-memory-utilization: 0.3, scheduling-policy: fcfs, port: 1}")
+    host = Hardware(sys.executable, "0", "cuda", (Gpu("0", gpu_host.CARD, 80, 50),))
+    engine, _ = engines.to_launch(host, ["m"], 2, ["--config", str(file)], tmp_path)
+    assert engine.args == ["--served-model-name", "m", "--stream-interval", "4", "--config", str(file)]
+    assert engine.context == 8192 and not engine.settings["priority_scheduling"]
+    assert "overrides 1 in --config" in caplog.text

@@ -205,3 +205,22 @@ def test_a_file_of_engines_may_be_utf_16_and_name_files_beside_it(tmp_path):
     (tmp_path / "own.yaml").write_text("defaults: [l4_qwen3_8b]")
     (tmp_path / "engines.yaml").write_text("- {kind: fake, profile: own.yaml}", encoding="utf-16")
     assert config_of([], "--engines", str(tmp_path / "engines.yaml")).engines[0]["profile"] == str(tmp_path / "own.yaml")
+
+
+@pytest.mark.parametrize(
+    ("args", "config", "fits"),
+    [
+        ("-tp 2", {}, True),
+        ("-pp 2", {}, True),
+        ("-tp 2 --nnodes 2", {}, True),
+        ("-dp 2", {}, False),
+        ("-pcp 2", {}, False),
+        ("-dp 2", {"num_experts": 8}, True),
+    ],
+)
+def test_weights_are_split_or_copied_as_in_vllm(tmp_path, args, config, fits):
+    (tmp_path / "model.safetensors").write_bytes(bytes(1200))
+    (tmp_path / "config.json").write_text(json.dumps(config))
+    host = hardware.Hardware("python", "0", "cuda", (hardware.Gpu("0", "a card", 1000 / 2**30, 1000 / 2**30),) * 2)
+    with nullcontext() if fits else pytest.raises(UserError, match="its weights need"):
+        host.check_memory(str(tmp_path), args.split(), host.default_placement(args.split()))
