@@ -32,8 +32,10 @@ MADE_PYTHON = Path(".venv-vllm/bin/python")
 """Of `make vllm`."""
 MIN_NVCC = (12, 8)
 """FlashInfer 0.7 compiles its sampler with --compress-mode, which old releases of nvcc do not know."""
+RECENT_NVCC = (12, 9)
+"""DeepGEMM needs it, and so does FlashInfer on cards of compute capability 12.x."""
 KERNELS_ADVICE = (
-    "FlashInfer needs downloaded kernels, or nvcc 12.8 or newer and a C++ compiler; "
+    "FlashInfer needs downloaded kernels, or nvcc 12.8 or newer (12.9 for SM 12.x) and a C++ compiler; "
     "run `vllm download-kernels` in vLLM's environment, or set CUDA_HOME to a CUDA toolkit"
 )
 _FINDS_VLLM = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('vllm'))"
@@ -126,15 +128,29 @@ def environment_of(args: Sequence[str]) -> dict[str, str]:
         variables.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")  # vLLM would fail to compile it, after loading the model
     for folder in (Path(arg).parent for arg in args):
         if folder.name == "bin" and any(os.access(folder.parent / mark, os.F_OK) for mark in ("pyvenv.cfg", "conda-meta")):
-            return variables | {"PATH": os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])}
+            variables["PATH"] = os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])
+            break
+    assigned = {name: value for name, _, value in (arg.partition("=") for arg in args)}  # as in `env CUDA_HOME=... vllm`
+    if not can_compile_deep_gemm(variables | assigned):
+        variables.setdefault("VLLM_USE_DEEP_GEMM", "0")  # vLLM then takes kernels that it ships
     return variables
 
 
-def can_compile_kernels() -> bool:
+def can_compile_kernels(min_nvcc: tuple[int, int] = MIN_NVCC) -> bool:
     """Return whether FlashInfer finds the compilers that it needs."""
-    toolkit = os.environ.get("CUDA_HOME") or os.environ.get("CUDA_PATH")
-    nvcc = shutil.which("nvcc", path=f"{toolkit}/bin" if toolkit else os.pathsep.join([*os.get_exec_path(), "/usr/local/cuda/bin"]))
-    return bool(nvcc and _nvcc_release(nvcc) >= MIN_NVCC and (os.environ.get("CXX") or shutil.which("c++")))
+    nvcc = _find_nvcc(os.environ)
+    return bool(nvcc and _nvcc_release(nvcc) >= min_nvcc and (os.environ.get("CXX") or shutil.which("c++")))
+
+
+def can_compile_deep_gemm(variables: Mapping[str, str]) -> bool:
+    nvcc = variables.get("DG_JIT_NVCC_COMPILER") or _find_nvcc(variables)
+    return bool(nvcc and _nvcc_release(nvcc) >= RECENT_NVCC)
+
+
+def _find_nvcc(variables: Mapping[str, str]) -> str | None:
+    toolkit = variables.get("CUDA_HOME") or variables.get("CUDA_PATH")
+    folders = [f"{toolkit}/bin"] if toolkit else [*os.get_exec_path(variables), "/usr/local/cuda/bin"]
+    return shutil.which("nvcc", path=os.pathsep.join(folders))
 
 
 @cache

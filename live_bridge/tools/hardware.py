@@ -4,6 +4,7 @@ import json
 import math
 import os
 import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -12,7 +13,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from live_bridge.engine.process import KERNELS_ADVICE, can_compile_kernels, environment_of, find_python
+from live_bridge.engine.process import (
+    KERNELS_ADVICE,
+    MADE_PYTHON,
+    RECENT_NVCC,
+    can_compile_deep_gemm,
+    can_compile_kernels,
+    environment_of,
+    find_python,
+)
 from live_bridge.engine.vllm_args import (
     attention_backend,
     config_args,
@@ -29,8 +38,12 @@ from wwwserve.conf import ConfigError
 from wwwserve.conf.checkpoint import read_checkpoint
 from wwwserve.conf.model_shape import read_shape
 from wwwserve.conf.roofline import MEMORY_UTILIZATION, Parallelism
+from wwwserve.conf.validation import warn_once
 
-INSTALL = "`pip install 'vllm>=0.32,<0.33'` installs vLLM for NVIDIA GPUs, and `make vllm` the build for this host"
+INSTALL = (
+    f"run `make vllm` in a clone, and give {MADE_PYTHON} as --python or engine.python. "
+    "Without a clone, run `pip install 'vllm>=0.32,<0.33'` in a new virtual environment"
+)
 MEMORY_SHARE = 0.9
 """Of a GPU, for all engines that share it."""
 CPU_ENVIRONMENT = {
@@ -65,6 +78,13 @@ must_compile = bool(find_spec("flashinfer") and not find_spec("flashinfer_jit_ca
 build = getattr(getattr(torch, "version", None), "cuda", None), headers, must_compile
 cards = [(*describe(index), capability(index)) for index in range(count)]
 print("\\nhardware:", json.dumps([vllm.__version__, kind, cards, *build]))
+"""
+_FIND_CPU_TORCH = """
+import sys, torch
+from importlib.metadata import version
+is_for_gpus = sys.platform == "linux" and "cpu" not in version("vllm")
+if is_for_gpus and not (torch.version.cuda or torch.version.hip or getattr(torch.version, "xpu", None)):
+    print("\\ntorch:", torch.__version__)
 """
 _MAY_SHRINK_WEIGHTS = (
     *("--quantization", "--cpu-offload", "--offload", "--language-model-only"),
@@ -109,6 +129,7 @@ class Hardware:
     platform: str  # cuda | rocm | cpu, or another device type of vLLM
     gpus: tuple[Gpu, ...]
     lacks_kernels: bool = False  # FlashInfer is installed, but its kernels are neither downloaded nor can be compiled
+    lacks_sm12_kernels: bool = False  # the same for cards of compute capability 12.x
 
     def place(self, number: int, count: int, gpus_each: int = 1) -> Placement:
         """Give one of `count` engines its own GPUs, a share of them if there are too few, or a core."""
@@ -151,11 +172,26 @@ class Hardware:
             raise UserError(f"vLLM's arguments: --max-num-active-seqs {rule}; lower it")
         self.check_memory(model, args, placement)
         for gpu in placement.gpus:
-            if self.lacks_kernels and (reason := _why_flashinfer(gpu.capability, args)):
+            if self.platform == "cuda" and gpu.capability[:1] in ((9,), (10,), (12,)):
+                self._check_deep_gemm(model, args)
+            lacks_kernels = self.lacks_kernels or (self.lacks_sm12_kernels and gpu.capability >= (12, 0))
+            if lacks_kernels and (reason := _why_flashinfer(gpu.capability, args)):
                 dtype = option_text(args, "--kv-cache-dtype")
                 triton_fails = dtype.startswith("nvfp4") or (dtype.startswith("fp8") and gpu.capability < (8, 9))
                 other = "leave out --kv-cache-dtype" if triton_fails else "give vLLM `--attention-backend TRITON_ATTN`"
                 raise UserError(f"{gpu.label}: {reason}, vLLM computes attention with FlashInfer. {KERNELS_ADVICE}, or {other}")
+
+    def _check_deep_gemm(self, model: str, args: Sequence[str]) -> None:
+        """On Hopper and Blackwell, vLLM takes DeepGEMM without looking for nvcc. `environment_of` turns it off by default."""
+        wanted = os.environ.get("VLLM_USE_DEEP_GEMM")
+        if wanted == "0" or can_compile_deep_gemm(environment_of([self.python])) or not _has_fp8_blocks(model):
+            return
+        cause = f"{model}: vLLM multiplies its block-FP8 weights with DeepGEMM, which needs nvcc 12.9 or newer, and finds none"
+        advice = "set CUDA_HOME to such a CUDA toolkit"
+        if wanted is None:
+            warn_once(f"{cause}. It will run with VLLM_USE_DEEP_GEMM=0, which may be slower; to avoid that, {advice}")
+        elif option_text(args, "--linear-backend") in ("", "auto", "deep_gemm"):
+            raise UserError(f"{cause}; {advice}, or set VLLM_USE_DEEP_GEMM=0 instead of {wanted}")
 
     def check_memory(self, model: str, args: Sequence[str], placement: Placement) -> None:
         """Refuse a model whose folder is missing, or for which the GPUs are occupied or too small."""
@@ -200,6 +236,12 @@ def _weight_gib_per_gpu(model: str, args: Sequence[str]) -> float:
     return _weight_bytes(model) / 2**30 * parallelism(args).weight_share(expert_share) / parallel_size(args, "tensor")
 
 
+def _has_fp8_blocks(model: str) -> bool:
+    """Read the formats fp8 and compressed-tensors."""
+    settings = json.dumps(_config_of(model).get("quantization_config"))
+    return '"weight_block_size": [' in settings or '"block_structure": [' in settings
+
+
 def _config_of(model: str) -> dict[str, Any]:
     with suppress(ConfigError):
         return read_checkpoint(model).config
@@ -226,10 +268,14 @@ def detect(python: str) -> Hardware:
     answer = done.stdout.partition("\nhardware:")[2]
     if not answer:
         reason = done.stderr.strip().rpartition("\n")[2]
-        raise UserError(f"{python}: cannot import vLLM ({reason}); {INSTALL}")
+        raise UserError(f"{python}: cannot import vLLM ({reason}); {_cpu_torch_advice(python) or INSTALL}")
     version, platform, cards, cuda, headers, must_compile = json.loads(answer.splitlines()[0])
     if platform in ("", "cuda", "rocm"):
-        missing = [] if cards else [f"has vLLM {version} for GPUs, but finds none; {_advice_without_gpus(cuda)}"]
+        missing = []
+        if not cards:
+            missing.append(
+                f"has vLLM {version} for GPUs, but finds none; {_cpu_torch_advice(python) or _advice_without_gpus(cuda)}"
+            )
         missing += _missing_build_tools(python, Path(headers))
         if missing:
             raise UserError("\n".join(f"{python}: {text}" for text in missing))
@@ -243,8 +289,22 @@ def detect(python: str) -> Hardware:
             gpus.append(replace(card, id=key, total_gib=total_gib or card.total_gib, capability=tuple(capability)))
         else:  # a MIG slice or an AMD card, whose free memory is unknown
             gpus.append(Gpu(key, name, total_gib, total_gib, uuid, capability=tuple(capability)))
-    lacks_kernels = platform == "cuda" and must_compile and not can_compile_kernels()
-    return Hardware(python, version, platform, tuple(gpus), lacks_kernels)
+    host = Hardware(python, version, platform, tuple(gpus))
+    if platform == "cuda" and must_compile:
+        return replace(host, lacks_kernels=not can_compile_kernels(), lacks_sm12_kernels=not can_compile_kernels(RECENT_NVCC))
+    return host
+
+
+def _cpu_torch_advice(python: str) -> str:
+    """Return "" unless vLLM for GPUs has torch for CPUs. That build satisfies torch==X, but not torch===X."""
+    version = _run(python, "-c", _FIND_CPU_TORCH).stdout.partition("\ntorch:")[2].strip()
+    if not version:
+        return ""
+    cause = f"its torch {version} is the build for CPUs, which installing vLLM again would keep"
+    release, _, build = version.partition("+")
+    if not (build and nvidia_gpus()):
+        return f"{cause}; {INSTALL}"
+    return f"{cause}; replace it with `{shlex.quote(python)} -m pip install torch==={release}`, or {INSTALL}"
 
 
 def _advice_without_gpus(cuda: str | None) -> str:

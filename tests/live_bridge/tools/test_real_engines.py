@@ -11,6 +11,7 @@ import pytest
 from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import node_settings
+from live_bridge.engine.process import environment_of
 from live_bridge.errors import UserError
 from live_bridge.tools import doctor, hardware, real_engines
 from live_bridge.tools.calibration.probe import HttpProbe
@@ -224,3 +225,52 @@ def test_weights_are_split_or_copied_as_in_vllm(tmp_path, args, config, fits):
     host = hardware.Hardware("python", "0", "cuda", (hardware.Gpu("0", "a card", 1000 / 2**30, 1000 / 2**30),) * 2)
     with nullcontext() if fits else pytest.raises(UserError, match="its weights need"):
         host.check_memory(str(tmp_path), args.split(), host.default_placement(args.split()))
+
+
+@pytest.mark.parametrize(("build", "imports"), [("0.32.0", False), ("0.32.0", True), ("0.32.0+cpu", False)])
+@pytest.mark.linux
+def test_torch_for_cpus_is_blamed_only_beside_vllm_for_gpus(tmp_path, monkeypatch, build, imports):
+    python = gpu_host.install(tmp_path, monkeypatch, 1)
+    torch = next(tmp_path.rglob("torch.py"))
+    torch.write_text(f"{torch.read_text()}\ncuda.is_available = bool\n__version__ = '2.13.0+cpu'\nversion = S(cuda=None, hip=None)")
+    torch.with_name("vllm.egg-info").write_text(f"Name: vllm\nVersion: {build}\n")
+    if not imports:
+        (torch.parent / "vllm/platforms.py").write_text("raise ImportError('libcudart.so.13')")
+    with pytest.raises(UserError) as error:
+        hardware.detect(python)
+    assert ("pip install torch===2.13.0`" in str(error.value)) == ("cpu" not in build)
+
+
+def host_with_nvcc(folder, monkeypatch, release, capability):
+    python = gpu_host.install(folder, monkeypatch, 1)
+    torch = next(folder.rglob("torch.py"))
+    torch.write_text(f"{torch.read_text()}\ncuda.get_device_capability = lambda _: {capability}")
+    torch.with_name("flashinfer.py").touch()
+    nvcc = folder / "venv/bin/nvcc"
+    nvcc.touch(0o755)
+    nvcc.write_text(f"#!/bin/sh\necho release {release}")
+    monkeypatch.setenv("CUDA_HOME", str(folder / "venv"))
+    monkeypatch.setenv("CXX", "c++")
+    monkeypatch.delenv("VLLM_USE_DEEP_GEMM", raising=False)
+    return hardware.detect(python)
+
+
+@pytest.mark.parametrize(("release", "setting"), [("12.8", "0"), ("12.9", None)])
+def test_block_fp8_weights_run_without_deep_gemm_unless_nvcc_can_compile_it(tmp_path, monkeypatch, caplog, release, setting):
+    host = host_with_nvcc(tmp_path, monkeypatch, release, (9, 0))
+    (tmp_path / "config.json").write_text('{"quantization_config": {"weight_block_size": [128, 128]}}')
+    host.check_launch(str(tmp_path), [], host.place(0, 1))
+    assert environment_of([host.python]).get("VLLM_USE_DEEP_GEMM") == setting
+    assert ("nvcc 12.9" in caplog.text) == bool(setting)
+    monkeypatch.setenv("VLLM_USE_DEEP_GEMM", "1")
+    with pytest.raises(UserError, match="DeepGEMM") if setting else nullcontext():
+        host.check_launch(str(tmp_path), [], host.place(0, 1))
+
+
+@pytest.mark.parametrize(
+    ("release", "capability", "works"), [("12.8", (12, 0), False), ("12.9", (12, 0), True), ("12.8", (10, 0), True)]
+)
+def test_flashinfer_needs_a_newer_nvcc_on_sm_12(tmp_path, monkeypatch, release, capability, works):
+    host = host_with_nvcc(tmp_path, monkeypatch, release, capability)
+    with nullcontext() if works else pytest.raises(UserError, match="SM 12"):
+        host.check_launch("m", ["--kv-cache-dtype=fp8"], host.place(0, 1))
