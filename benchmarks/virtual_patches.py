@@ -22,7 +22,7 @@ def _replace_threads() -> None:
     from live_bridge.scheduler import policy_runner
 
     class InlineInference:
-        def ask(self, policy: Any, seen: Any) -> Any:
+        def ask(self, policy: Any, seen: tuple[Any, Any]) -> Any:
             return asyncio.get_running_loop().run_in_executor(None, policy_runner.ask, policy, *seen)
 
         def close(self) -> None:
