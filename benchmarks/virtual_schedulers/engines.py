@@ -1,17 +1,16 @@
 """The simulator's engine model behind a scheduler, which either estimates its state or reads it exactly."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from copy import copy
 from typing import Any, Protocol
+from unittest.mock import patch
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
-from wwwserve.market import engine_model
+from wwwserve.market import engine_model, protocol
 from wwwserve.market.jit import allocate_records
-
-_NO_ROOM = 1_000_000
-"""Waiting requests."""
 
 
 class Host(Protocol):
@@ -100,16 +99,15 @@ class ExactEngine(EngineLoadEstimate):
         return range(sum(self._world.node[SELF].tier_running))
 
     def run(self) -> None:
-        """The engine model hands out all answers of an iteration before it takes more, so it has no room until the last."""
+        """The simulator hands out all answers of an iteration before it reviews the queue and refills the engine."""
         node, requests, record = self._node, self._world.request, self.record
         now = node.network.now
         engine_model.advance(record, self.profile, requests, now)
         self._world.node[SELF].engine_next_s = now
         while (slot := engine_model.pop_finished(record, requests, now)) != engine_model.NONE:
-            padding = 0 if record.finished_head == engine_model.NONE else _NO_ROOM
-            record.waiting += padding
-            node.hand_out(node.scheduler.requests.ids[slot], requests[slot], self._index)
-            record.waiting -= padding
+            is_last = record.finished_head == engine_model.NONE
+            with nullcontext() if is_last else patch.object(protocol, "admit_to_engine", self._ignore):
+                node.hand_out(node.scheduler.requests.ids[slot], requests[slot], self._index)
         if self.next_s <= now:  # the scheduler has not yet refilled it
             node.tell(on.EngineLoad(record.running, record.waiting, 0.0, self._index))
 
