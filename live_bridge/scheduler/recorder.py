@@ -96,6 +96,8 @@ class Recorder:
     def handled(self, event: on.Event, commands: Sequence[on.Command], now: float) -> None:
         """Take an event that the scheduler has just handled, before its commands run."""
         kind = type(event)
+        if kind is on.RequestFinished and not commands:
+            return
         if kind in _NOTED or (kind is on.RequestArrived and len(self._members) > 1):
             if record := self.open.get(getattr(event, "request", "")):
                 self._note_event(record, event, commands, now)
@@ -105,7 +107,13 @@ class Recorder:
             self._own_kind = self._view.quote().kind
         for command in commands:
             record = self.open.get(getattr(command, "request", ""))
-            if record and (record.decisions or record.choice or type(command) is not on.RunLocally):
+            if record is None:
+                continue
+            if type(command) is on.AskQuotes:
+                self._note_bidders(record.undecided(now), self._scheduler.slots[record.id], command.peers)
+            elif (
+                type(command) is not on.RunLocally or record.choice or (record.decisions and record.decisions[-1].reason == "held")
+            ):
                 self._note_command(record, command, now)
 
     def _note_event(self, record: RequestRecord, event: on.Event, commands: Sequence[on.Command], now: float) -> None:
@@ -138,8 +146,6 @@ class Recorder:
                 record.own_forecast = None
             if decision.reason == "held" and self._scheduler.world.request[r].placed:  # a review of the queue has decided
                 decision.reason = "paper_keeps" if self._view.uses_paper_rules() else "below_threshold"
-        elif isinstance(command, on.AskQuotes):
-            self._note_bidders(record.undecided(now), r, command.peers)
         elif isinstance(command, on.SendOffer):
             self._note_offer(record.undecided(now), command)
         elif isinstance(command, on.SendWork):
@@ -191,10 +197,13 @@ class Recorder:
         """Note the totals by which the scheduler has just chosen the next peer, or has kept the request."""
         engine, decision = self._scheduler.placement.engine_of(r), record.last
         request = engine.world.request[r]
-        offered = [one.peer for one in commands if isinstance(one, on.SendOffer) and one.request == record.id]
+        offered = None
+        for command in commands:
+            if type(command) is on.SendOffer and command.request == record.id:
+                offered = command.peer
         for slot, (peer, candidate) in enumerate(decision.peers.items()):
             if candidate.quote is not None and candidate.total is not None and not candidate.was_offered:
-                offers_then = request.bidder_offers[slot] + offered.count(peer)  # its own offer came after the comparison
+                offers_then = request.bidder_offers[slot] + int(peer == offered)  # its own offer came after the comparison
                 candidate.total = believed_total(engine.world, request, slot, candidate.quote, offers_then, now)
         if request.state != OFFERED and not decision.needs_peer:
             decision.reason = "pinned" if self._jobs[record.id].is_pinned else _why_kept(decision, engine)
