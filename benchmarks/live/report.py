@@ -8,6 +8,8 @@ from typing import Any
 
 from live_bridge.scheduler.engines import POLICY
 from live_bridge.tools.behaviour import EntryDifference
+from live_bridge.tools.check.fine_tuning import quote_note
+from live_bridge.tools.check.planning import tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
@@ -71,6 +73,10 @@ def check_tables(results: Mapping[str, Any]) -> str:
     if summary.reserve_alone and summary.design:
         gains = f"gains {fmean(summary.reserve_alone['gains']):+.0f} over always on, and the policy {summary.design.gain:+.0f}"
         notes.append(f"In the simulator, a constant under the learned reserve {gains}.")
+    if summary.tuned_rule:
+        notes.append(tuned_rule_note(summary.tuned_rule))
+    if quote := quote_note(summary.fine_tuning or {}):
+        notes.append(quote)
     if summary.behaviour:
         parts.append("![Demand, running engines, accepted tiers and prices over time](figures/check.png)")
         flagged = ", ".join(f"`{one.entry}` ({role})" for role, entries in summary.behaviour.items() for one in entries)
