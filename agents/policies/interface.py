@@ -3,6 +3,7 @@
 import copy
 import warnings
 from collections.abc import Callable, Sequence
+from functools import wraps
 from typing import Any, Protocol, Self
 
 import numpy as np
@@ -80,10 +81,16 @@ def warn_without_market(policy: NeedsMarket) -> None:
         )
 
 
-def warn_and_act(policy: Any, act: Callable[..., Actions], *args: Any, **kwargs: Any) -> Actions:
-    """Stand in for the `act` of a policy that knows nothing of its quote."""
-    warn_without_market(policy)
-    return act(*args, **kwargs)
+def with_warning(act: Callable[..., Actions]) -> Callable[..., Actions]:
+    """Wrap, once, the `act` of a class that knows nothing of quotes. Only instances that lack their market warn."""
+
+    @wraps(act)
+    def warn_and_act(policy: Any, /, *args: Any, **kwargs: Any) -> Actions:
+        if getattr(policy, "lacks_market", False):
+            warn_without_market(policy)
+        return act(policy, *args, **kwargs)
+
+    return act if act.__code__ is warn_and_act.__code__ else warn_and_act
 
 
 def head_count(observation: np.ndarray) -> int:

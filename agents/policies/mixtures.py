@@ -1,10 +1,10 @@
 """Assigns policies to a market's providers: one for all, one for each, or a default with overrides."""
 
 import copy
+import inspect
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -14,7 +14,7 @@ from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, 
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
-from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, warn_and_act
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, with_warning
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
 from wwwserve.conf.validation import warn_once
@@ -202,12 +202,14 @@ class LoadedPolicy:
 
 
 def _expect_market(policy: Policy, name: str) -> None:
-    if not hasattr(policy, "__dict__"):  # a class with slots
+    kind: Any = type(policy)
+    act = inspect.getattr_static(kind, "act", None)
+    if not hasattr(policy, "__dict__") or not inspect.isfunction(act):  # a class with slots, or a static method
         warn_once(f"{name}: in your own loop, its quote applies only after install(env) of the loaded policy")
         return
     vars(policy)["lacks_market"] = True
-    if type(policy).act not in (ConstantPolicy.act, OnnxPolicy.act):  # these warn by themselves
-        vars(policy)["act"] = partial(warn_and_act, policy, policy.act)
+    if act not in (ConstantPolicy.act, OnnxPolicy.act):  # these warn by themselves
+        kind.act = with_warning(act)  # on the instance, it would make a shallow copy act as its original
 
 
 def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:

@@ -136,7 +136,7 @@ class Idle:
 @pytest.mark.filterwarnings("error::UserWarning")
 def test_a_users_class_and_each_copy_warn_once_without_its_quote() -> None:
     own = wwwserve.load(f"{__name__}:Idle+examples.own_quote:quote").policy
-    for policy in copy.deepcopy(own), pickle.loads(pickle.dumps(own)), own:
+    for policy in copy.copy(own), copy.deepcopy(own), pickle.loads(pickle.dumps(own)), own:
         with pytest.warns(UserWarning, match=r"install\(env\)"):
             policy.act(np.zeros((1, 106)), None)
         assert isinstance(policy, Idle) and policy.act(np.zeros((2, 106)), mask=None).shape == (2, 3)
