@@ -3,14 +3,15 @@
 `dataclasses.replace` passes on nothing but values, so a default is told from an equal, explicit value by its identity.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import cache
-from typing import Any
+from typing import Any, TypeVar
 
 from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.conf.compose import derived_defaults
 
+Run = TypeVar("Run", bound=RunSettings)
 FORMER_VALUES = {"quote_search.share": 0.0, "agents.heads": None}
 """Up to 0.11.0, in the open market."""
 
@@ -28,7 +29,21 @@ def _get(run: RunSettings, key: str) -> Any:
 
 def _set(run: RunSettings, key: str, value: object) -> None:
     group, name = key.split(".")
-    object.__setattr__(run, group, replace(getattr(run, group), **{name: value}))
+    settings = replace(getattr(run, group), **{name: value})
+    if value != _get(run, key):
+        object.__setattr__(settings, "_yielded", _get(run, key))
+    object.__setattr__(run, group, settings)
+
+
+def with_yielded_defaults(run: Run, stored: Mapping[str, Any]) -> Run:
+    """Restore the defaults that have yielded, if a stored run has them. In 0.12.0, they did not yield."""
+    for key in FORMER_VALUES:
+        group, name = key.split(".")
+        value = (stored.get(group) or {}).get(name)
+        value = tuple(value) if isinstance(value, list) else value
+        if value and value == getattr(getattr(run, group), "_yielded", None):
+            run = replace(run, **{group: replace(getattr(run, group), **{name: value})})
+    return run
 
 
 def defaults_in(run: RunSettings) -> list[str]:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
+from wwwserve.agents.training.derived_defaults import with_yielded_defaults
 from wwwserve.agents.training.former_defaults import as_begun, is_of_earlier_release, with_former_defaults
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.readings import with_former_readers
@@ -65,6 +66,9 @@ def train(
         folder = _auto_folder(run) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
     if run.resume == AUTO and (folder / "config.yaml").exists():
         run = as_begun(with_stored_lengths(run, folder), folder)
+    earlier = run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
+    if run.resume and (earlier / "config.yaml").exists():
+        run = with_yielded_defaults(run, read_yaml(earlier / "config.yaml"))
     with locked(folder):
         return train_in(run, folder, watch, command, {})
 
@@ -78,6 +82,8 @@ def _auto_folder(run: RunConfig) -> Path:
             stored, former = read_yaml(config), keep_shipped_policy(run)
             if is_of_earlier_release(stored) or folder != auto_folder(stored):  # a run stores today's keys when it continues
                 former = with_former_defaults(former, folder)
+            if "size_estimator" not in stored.get("env", {}) or folder != auto_folder(stored):  # begun before 0.13.0
+                former = with_yielded_defaults(former, stored)
             today = as_stored_in(folder, asdict(with_stored_lengths(former, folder)))
             if not (folder / ".hydra").exists() and without_unused(today) == without_unused(stored):
                 return folder
