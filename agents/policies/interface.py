@@ -84,13 +84,12 @@ def warn_without_market(policy: NeedsMarket) -> None:
 def with_warning(act: Callable[..., Actions]) -> Callable[..., Actions]:
     """Wrap, once, the `act` of a class that knows nothing of quotes. Only instances that lack their market warn."""
 
-    @wraps(act)
     def warn_and_act(policy: Any, /, *args: Any, **kwargs: Any) -> Actions:
         if getattr(policy, "lacks_market", False):
             warn_without_market(policy)
         return act(policy, *args, **kwargs)
 
-    return act if act.__code__ is warn_and_act.__code__ else warn_and_act
+    return act if act.__code__ is warn_and_act.__code__ else wraps(act)(warn_and_act)
 
 
 def head_count(observation: np.ndarray) -> int:
