@@ -20,9 +20,10 @@ RELEASES = {
     "0.10.0": "d4c3fc5",
     "0.11.0": "5c0e631",
     "0.12.0": "8137dba",
+    "0.13.0": "674732b",
 }
 LAST_RELEASE = list(RELEASES)[-1]
-KEPT_FOR_FILES = ("0.10.0", "0.11.0")
+KEPT_FOR_FILES = ("0.10.0", "0.11.0", "0.12.0")
 """Earlier releases that also read the generated files, when the last one is compared."""
 
 
