@@ -201,7 +201,7 @@ def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path,
     assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
 
 
-@pytest.mark.parametrize("commit", ["5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba"])
+@pytest.mark.parametrize("commit", ["5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b"])
 def test_the_documented_names_of_a_later_release_are_called_as_before(tmp_path: Path, commit: str) -> None:
     """Its other names are internal, or those of an earlier release."""
     documented = set(re.findall(r"\w+", (ROOT / "docs" / "api.md").read_text("utf-8")))

@@ -39,8 +39,10 @@ from tests.upgrade.revisions import RELEASES, ROOT
 from wwwserve import RunConfig, configure, load, scenario, train
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
+from wwwserve.agents.policies.registry import total_steps
 from wwwserve.agents.training.cli import resumed
 from wwwserve.conf import flatten, read_yaml
+from wwwserve.envs.demand import traces
 from wwwserve.plan import node_folder
 
 pytestmark = pytest.mark.e2e
@@ -591,6 +593,74 @@ def test_members_with_learned_quotes_trade_again_and_damaged_books_stay_unchange
         with node("--config=plain.yaml") as plain:
             assert eventually(lambda: damaged.name in json.dumps(get(f"{plain}/status")))
     assert {file: file.read_bytes() for file in damaged.iterdir()} == before
+
+
+STOPPED_RUN = Path("runs/auto/45b8a0a530de")
+STOPPED_COMMAND = (
+    "resume=auto env=shop.yaml name=kept curve_seeds=0 agents.networks=8 agents.minibatch=128 agents.hidden=[16] agents.steps=5760 "
+    "agents.peer_weight=0.6 quote_search.pairs=6 agents.imitation.enabled=true agents.imitation.teachers=[ppo_provider_v4] "
+    "agents.imitation.epochs=2"
+)
+
+
+@data_of("0.13.0")
+@pytest.mark.slow
+def test_resume_auto_continues_a_run_on_overlapping_exports_and_counts_all_stages(release):
+    before = list(csv.DictReader((STOPPED_RUN / "metrics.csv").read_text().splitlines()))
+    assert before[-1]["agent_steps"] == "2688"
+    run_training(STOPPED_COMMAND)
+    after = list(csv.DictReader((STOPPED_RUN / "metrics.csv").read_text().splitlines()))
+    assert all(old.items() <= new.items() for old, new in zip(before, after, strict=False))
+    assert [int(row["agent_steps"]) for row in after if row["train/reward_mean"]] == list(range(384, 5761, 384))
+    assert [int(row["agent_steps"]) for row in after if row["quote/reward_mean"]] == list(range(6120, 11521, 360))
+    assert json.loads((STOPPED_RUN / "evaluation.json").read_text())["policies"]["kept"]["agent_steps"] == 45_105_904
+
+
+@data_of("0.13.0")
+def test_resume_auto_refuses_a_run_that_has_read_other_demand(release, capfd):
+    inputs = STOPPED_RUN / ".inputs.json"
+    inputs.write_text(inputs.read_text().replace("14dfaa1815f04ff6673a", "0" * 20))
+    before = (STOPPED_RUN / "checkpoint.pt").read_bytes()
+    with pytest.raises(subprocess.CalledProcessError):
+        run_training(STOPPED_COMMAND)
+    assert "env.providers.1.demand.trace" in capfd.readouterr().err
+    assert (STOPPED_RUN / "checkpoint.pt").read_bytes() == before
+
+
+@data_of("0.13.0")
+def test_a_run_that_continues_without_a_search_keeps_the_quote_in_its_checkpoint(release):
+    quote = load("./kept").quote
+    shutil.rmtree("kept")
+    result = train(configure(RunConfig, resumed(["resume=longer", "agents.steps=7296", "quote_search.share=0"])))
+    assert (result.agent_steps, load(result.policy).quote) == (7296, quote)
+
+
+@data_of("0.13.0")
+def test_a_card_counts_all_stages_and_its_quote_can_be_left_out(release):
+    kept = load("./kept")
+    assert kept.policy.card["policy_sha256"].startswith("908b4910")
+    assert total_steps(kept.policy.card) == 45_105_904
+    assert kept.has_learned_quote and not load("./kept+formula").has_learned_quote
+
+
+@data_of("0.13.0")
+@pytest.mark.parametrize(("file", "requests"), [("shop.yaml", 96), ("former.yaml", 111)])
+def test_overlapping_exports_play_as_the_release_in_their_format_read_them(release, file, requests):
+    demand = scenario(file).providers[1].demand
+    assert len(traces.played_rows(demand.trace, 1, 1e9, form=demand.trace_format)[0]) == requests
+
+
+@data_of("0.13.0")
+def test_a_node_remembers_the_lengths_of_each_applications_answers(release):
+    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}]}).encode()
+    with node("--config=node.yaml") as url:
+        assert get(f"{url}/status")["id"].startswith("8d1307db")
+        for key, tokens in ("long-answers", 2400), ("short-answers", 40):
+            headers = {"content-type": "application/json", "authorization": f"Bearer {key}", "x-request-id": key}
+            with urlopen(Request(f"{url}/v1/chat/completions", body, headers)) as reply:
+                reply.read()
+            (record,) = eventually(get, f"{url}/requests?id={key}")["requests"]
+            assert record["forecast_output_tokens"] == pytest.approx(tokens, rel=0.1)
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:

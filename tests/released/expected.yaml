@@ -180,3 +180,14 @@
     mended: *statement_12
   logits: {kept: [106, 1445.031, -27118.245]}
   quotes: {kept: 1.5584}
+0.13.0:
+  commands:
+    ledger audit node: [52 entries, 50020.000000 credits, head bea7e9a0]
+    replay node/event_log.jsonl --policy=./kept+formula: ["1082 events, the same commands, 20 policy queries"]
+    replay logs/busy/event_log.1.jsonl --policy=./kept: ["637 events, the same commands, 5 policy queries"]
+    replay logs/busy/event_log.2.jsonl --policy=./kept: ["551 events, the same commands, 3 policy queries"]
+    replay logs/busy/event_log.jsonl --policy=./kept: ["345 events, the same commands, 3 policy queries"]
+    replay logs/home/event_log.1.jsonl --policy=ppo_router:x-0-x: ["533 events, the same commands, 6 policy queries"]
+    replay logs/home/event_log.2.jsonl --policy=ppo_router:x-0-x: ["582 events, the same commands, 5 policy queries"]
+  logits: {kept: [106, 1445.667, -27118.687]}
+  quotes: {kept: 5.4238}

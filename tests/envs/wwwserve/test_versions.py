@@ -312,6 +312,31 @@ def test_learned_quotes_are_as_in_0_12_0(file, overrides, seed, policy, others, 
     assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
 
 
+FORECASTS = {"env.size_estimator": True}
+WITHOUT_LIMIT = FORECASTS | ADVISED_LIMITS | {"env.workloads.batch.sends_max_tokens": False}
+PREDICTOR = {"env.size_estimator": False, "env.length_predictor": True}
+DIGESTS_OF_0_13_0 = [
+    ("waves.yaml", FORECASTS, 0, "ppo_router", "ed70070022df096e", [4147.29, 2139.38, 26706.94]),
+    ("waves.yaml", WITHOUT_LIMIT, 1, "ppo_router+formula", "7b1b0806deca26df", [3066.5, 1610.71, 25119.29]),
+    ("shop.yaml", ADVISED_LIMITS, 2, "./kept", "ba4bc77c37e6a446", [682.61, 347.86, 641.43]),
+    ("shop.yaml", PREDICTOR, 3, "./kept", "94daf198cf5fa679", [-104.89, -135.61, 686.17]),
+    ("kept/card.yaml", {}, 4, "./kept+formula", "1f3acf8ad6a873f3", [168.56, 84.27, 602.92]),
+    ("former.yaml", {}, 5, "./kept", "b2f0a3f725bcff53", [630.44, 340.68, 538.79]),
+    ("twin/twin.yaml", {}, 6, "ppo_fleet_v2", "fc943d79894479f6", [-27.33, -13.32, 3497.26]),
+]
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_13_0)
+@pytest.mark.long
+def test_episodes_with_a_nodes_forecasts_are_as_in_0_13_0(file, overrides, seed, policy, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/674732b/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    name, market = ("fleet-v0", {}) if file.startswith("twin") else ("market-v4", {"market": "terms.yaml"})
+    episode = Episode(name, {"scenario": file, "overrides": overrides, **market}, seed=seed, policy=policy)
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
 def test_every_id_is_pinned() -> None:
     ids = {*gymnasium.registry, *pettingzoo.parallel_registry, *pettingzoo.aec_registry}
     assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED} | {"wwwserve/fleet-v0"}

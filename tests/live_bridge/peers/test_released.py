@@ -136,7 +136,7 @@ async def assert_sale(nodes, engine, buyer, seller, price):
 @pytest.mark.parametrize(
     "command",
     [
-        *(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0")),
+        *(pytest.param(f"0.{minor}.0", marks=pytest.mark.slow) for minor in range(6, 13)),
         LAST_RELEASE,
     ],
     indirect=True,
@@ -152,7 +152,11 @@ async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_ope
         assert "2 accounts" in audit, "the member's version accepts the keeper's ledger"
 
 
-@pytest.mark.parametrize(("command", "policy"), [("0.11.0", NEVER), ("0.12.0", "ppo_router")], indirect=["command"])
+@pytest.mark.parametrize(
+    ("command", "policy"),
+    [("0.11.0", NEVER), pytest.param("0.12.0", "ppo_router", marks=pytest.mark.slow), ("0.13.0", "ppo_router")],
+    indirect=["command"],
+)
 async def test_a_release_with_or_without_a_learned_quote_trades_with_a_node_that_has_one(tmp_path, command, policy):
     async with invite_only(tmp_path) as network, Engine(model="new") as new, Engine(model="old") as old:
         await network.add(COMMAND, new, output_price=100, is_public=True, policy="ppo_router")
