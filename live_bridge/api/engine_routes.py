@@ -71,7 +71,8 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         return
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     if facts and request.path not in TOKENIZING:
-        sent.headers, sent.body = client.with_tier(sent.headers, sent.body, facts.tier)
+        priority = client.priority_of(sent.headers, sent.body, facts.tier)
+        sent.headers, sent.body = client.with_tier(sent.headers, sent.body, priority)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
     job = InFlightRequest.of("", sent, facts or _NO_MODEL, 0.0)

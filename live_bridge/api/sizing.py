@@ -75,6 +75,8 @@ class RequestSizer:
             return None
         tokens = self._tokens_of_peer(job) if job.executor else self._tokens(job)
         each = math.ceil(tokens / job.facts.choices)
+        if attempt.is_served and not tokens:
+            each = self._uncounted_tokens(job, job.size)
         self.estimator.record(job.size, attempt.prompt_tokens, each, self._executed_s(job), is_complete=attempt.is_served)
         self._has_news = True
         return attempt.prompt_tokens, tokens if attempt.is_served else 0
@@ -98,6 +100,14 @@ class RequestSizer:
     def _tokens(self, job: InFlightRequest) -> int:
         """A stream that has not had its `usage` has only counted its events."""
         return self._engine_client.engines.engine_of(job).progress.tokens(job) if job.facts.stream else job.tokens
+
+    def _uncounted_tokens(self, job: InFlightRequest, size: Size) -> int:
+        """Estimate one choice of an answer without `usage` by its text. Without text, the forecast stands.
+
+        It must count as ended in any case, or else the running answers would leave the demand unknown forever.
+        """
+        each = math.ceil(job.attempt.text_tokens / job.facts.choices)
+        return min(each, job.own_context or UNSEEN_TOKENS) or size.answer
 
     def _tokens_of_peer(self, job: InFlightRequest) -> int:
         """A peer can claim any count. Hidden reasoning has no text, but it takes time."""

@@ -8,7 +8,7 @@ from live_bridge.execution.answer_events import ERROR_BYTES, AnswerError, error_
 from live_bridge.execution.attempt import SUCCESS, Failure, WholeResponse, failure_of
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RESPONSES, passed_out
-from live_bridge.execution.usage import cached_tokens, token_counts
+from live_bridge.execution.usage import cached_tokens, text_tokens, token_counts
 from live_bridge.execution.writers import Now, ResponseWriter, StreamWriter, as_sent, is_streamed
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.types import ConnectionBroken, HttpError
@@ -55,6 +55,8 @@ async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, resp
         raise error
     attempt.first_s = now()
     attempt.prompt_tokens, attempt.tokens = token_counts(body)
+    if not attempt.tokens and job.size:
+        attempt.text_tokens = text_tokens(body)
     attempt.reported_cached = cached_tokens(body)
     if job.keep is not None:
         job.keep += body

@@ -33,7 +33,7 @@ from live_bridge.execution.retry import RetryBudget, repeats
 from live_bridge.execution.writers import Now, ResponseWriter, deliver_refusal
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.server import error_body
-from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request
+from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request, header_of
 
 _SHORT_AND_PLAIN = b'"stream":false', b'"store":false', b'"background":false', b'"max_output_tokens":16'
 _CHAT = [{"role": "user", "content": "Hi"}]
@@ -49,6 +49,7 @@ PRIORITY = b'"priority":%d'
 """A lower one is served first, so it is the tier."""
 PRIORITY_HEADER = b"x-vllm-priority"
 """vLLM prefers it to the field. On /v1/messages it reads only this, and on routes such as /v1/embeddings only the field."""
+_MAX_PRIORITY = 2**31 - 1
 _NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
 """An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
 _RESPONSE_ID = re.compile(r"[\w-]{1,200}", re.ASCII)
@@ -166,11 +167,21 @@ class EngineClient:
             return reply.status, await reply.body(MOST_BODY)
 
     def with_tier(self, headers: Headers, body: bytes, tier: int) -> tuple[Headers, bytes]:
-        """If the engines schedule by priority, put a request's tier in place of any priority that its client has set."""
+        """If the engines schedule by priority, put `tier` in place of any priority that a request's client has set."""
         if not self._has_priorities:
             return headers, body
         others = [pair for pair in headers if pair[0] != PRIORITY_HEADER]
         return [*others, (PRIORITY_HEADER, b"%d" % tier)], with_priority(body, tier)
+
+    def priority_of(self, headers: Headers, body: bytes, tier: int) -> int:
+        """Return the priority of a local user's request: its tier, unless its client asks to be served later."""
+        priority = tier
+        if self._has_priorities:
+            stated: Any
+            for stated in header_of(headers, PRIORITY_HEADER), b'"priority"' in body and read_object(body).get("priority"):
+                with suppress(TypeError, ValueError, OverflowError):
+                    priority = max(priority, min(int(stated), _MAX_PRIORITY))
+        return priority
 
     async def send(self, request: Request, engine: EngineMonitor | None = None) -> ClientResponse:
         """Send a client's request as it is.
@@ -291,7 +302,9 @@ class EngineClient:
                 job.attempt.fail(Failure.INVALID, "", 404, answer)
                 return
             body = _without_alias(body, engine)
-        headers, body = self.with_tier(job.headers, body, job.facts.tier)
+        if job.sink is not None:  # a peer could make its work late, and claim a refund
+            job.priority = self.priority_of(job.headers, body, job.facts.tier)
+        headers, body = self.with_tier(job.headers, body, job.priority)
         reply = await self._client.request(
             "POST",
             engine.root + job.path,

@@ -13,7 +13,7 @@ import orjson
 from live_bridge.config import NodeSettings
 from live_bridge.engine import log_files
 from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
-from live_bridge.engine.process import REPORT_S, EngineProcess, LaunchError, environment_of, launch_args
+from live_bridge.engine.process import REPORT_S, WITHOUT_DEEP_GEMM, EngineProcess, LaunchError, environment_of, launch_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 
@@ -36,6 +36,7 @@ class EngineDriver:
         self.settings, self._client, self._monitor = settings, client, monitor
         self.process: EngineProcess | None = None
         self._start_command: subprocess.Popen[bytes] | None = None  # it may stay in the foreground, as `docker run` does
+        self._variables: dict[str, str] = {}  # that a failed launch has shown to be needed
 
     @property
     def may_run(self) -> bool:
@@ -110,7 +111,7 @@ class EngineDriver:
         engine, monitor, log = self.settings.engine, self._monitor, self.settings.engine_file(LAUNCH_LOG)
         await self._end_process()
         try:
-            process = EngineProcess(launch_args(engine), monitor.root, log, {})
+            process = EngineProcess(launch_args(engine), monitor.root, log, self._variables)
         except LaunchError as error:
             raise UserError("cannot be launched; the node's log says why") from error
         await monitor.poll()
@@ -129,6 +130,9 @@ class EngineDriver:
     async def _end_process(self) -> None:
         """End the child process, or wait for the end of one that a killed node has left."""
         if self.process is not None:
+            if self.process.has_failed_in_deep_gemm() and WITHOUT_DEEP_GEMM.keys().isdisjoint(os.environ):
+                LOG.warning("%s: DeepGEMM has failed, so further launches get VLLM_USE_DEEP_GEMM=0", self.process.url)
+                self._variables = WITHOUT_DEEP_GEMM
             await self.process.stop()
             self.process = None
         elif self.settings.engine.is_launched:

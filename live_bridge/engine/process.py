@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
+from itertools import dropwhile
 from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
@@ -38,6 +39,11 @@ KERNELS_ADVICE = (
     "FlashInfer needs downloaded kernels, or nvcc 12.8 or newer (12.9 for SM 12.x) and a C++ compiler; "
     "run `vllm download-kernels` in vLLM's environment, or set CUDA_HOME to a CUDA toolkit"
 )
+WITHOUT_DEEP_GEMM = {"VLLM_USE_DEEP_GEMM": "0"}
+"""vLLM then takes kernels that it ships."""
+_PREFIX_WORD = re.compile(r"(.*/)?(env|nice|numactl|taskset)|-.*|[\d,-]+|\w+=.*")
+"""Of the programs that may precede vLLM and hide no change of its environment, and of their arguments."""
+_CHANGES_TOOLKIT = re.compile(rb"CUDA_HOME|CUDA_PATH|DG_JIT|\bPATH=|\b(source|module|conda|mamba) |^\s*\. ", re.MULTILINE)
 _FINDS_VLLM = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('vllm'))"
 _PACED_MAIN = str(Path(__file__).with_name("paced") / "__main__.py")
 
@@ -131,9 +137,21 @@ def environment_of(args: Sequence[str]) -> dict[str, str]:
             variables["PATH"] = os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])
             break
     assigned = {name: value for name, _, value in (arg.partition("=") for arg in args)}  # as in `env CUDA_HOME=... vllm`
-    if not can_compile_deep_gemm(variables | assigned):
-        variables.setdefault("VLLM_USE_DEEP_GEMM", "0")  # vLLM then takes kernels that it ships
+    if runs_vllm_directly(args) and not can_compile_deep_gemm(variables | assigned):
+        return WITHOUT_DEEP_GEMM | variables
     return variables
+
+
+def runs_vllm_directly(args: Sequence[str]) -> bool:
+    """Return whether the node can tell which CUDA toolkit vLLM will see. An owner's script may select any."""
+    program, *rest = [*dropwhile(_PREFIX_WORD.fullmatch, args)] or [""]
+    name = Path(program).name
+    is_own_module = not rest or rest[0] == _PACED_MAIN or " ".join(rest).startswith("-m vllm.")
+    if name != "vllm" and not (name.startswith("python") and is_own_module):
+        return False
+    with suppress(OSError), Path(shutil.which(program) or program).open("rb") as file:
+        return not (file.read(2) == b"#!" and _CHANGES_TOOLKIT.search(file.read()))  # a wrapper with such a name
+    return True
 
 
 def can_compile_kernels(min_nvcc: tuple[int, int] = MIN_NVCC) -> bool:
@@ -256,7 +274,12 @@ class EngineProcess:
             output += f"\nfirst error: {cause}"
         if "Ninja build failed" in output or "Could not find nvcc" in output:
             output += f"\n{KERNELS_ADVICE}"
+        if self.has_failed_in_deep_gemm():
+            output += "\nDeepGEMM needs nvcc 12.9 or newer; set CUDA_HOME to such a CUDA toolkit, or set VLLM_USE_DEEP_GEMM=0"
         return LaunchError(f"{self._named()} ended with status {self.exit_status} before it was ready\n{output}")
+
+    def has_failed_in_deep_gemm(self) -> bool:
+        return bool(self.exit_status and re.search("deep_?gemm|nvcc (version|compilation)", first_error(self.log), re.IGNORECASE))
 
     def tail(self, lines: int = TAIL_LINES) -> str:
         """Return the last lines of the log."""

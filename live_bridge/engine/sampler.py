@@ -118,7 +118,7 @@ class ProgressSampler:
     def _priority(self, job: InFlightRequest) -> int:
         """Engines read prompts by this number, and then in order of arrival."""
         settings = self.monitor.settings
-        return job.facts.tier if settings and settings.engine.priority_scheduling else 0
+        return job.priority if settings and settings.engine.priority_scheduling else 0
 
 
 def _open_sequences(job: InFlightRequest) -> int:

@@ -55,6 +55,7 @@ class Attempt:
     ended_choices: int = 0
     claimed_tokens: int = field(default=0, kw_only=True)  # by a peer's `usage`
     evident_tokens: int = field(default=0, kw_only=True)  # of those, as many as the size of its answer allows
+    text_tokens: int = field(default=0, kw_only=True)  # by the text of a whole answer that has no `usage`
 
     # its failure
     failure: Failure | None = None

@@ -78,6 +78,7 @@ class InFlightRequest:
         "order",
         "own_context",
         "path",
+        "priority",
         "refused_fields",
         "replies",
         "restricted",
@@ -126,6 +127,7 @@ class InFlightRequest:
         self.size: Size | None = None  # the forecast for a local user
         self.expected_prompt = facts.prompt  # as engines count it; `facts.prompt` follows its bytes, on which peers agree
         self.has_limit = True  # otherwise its answer may exceed `facts.most`
+        self.priority = facts.tier  # in an engine that schedules by it; a higher one waits longer
         self.is_patient = False  # nobody has asked for a deadline
         self.turn: Turn | None = None  # its place in a conversation
         self.cached_tokens = 0  # of its prompt that the own engine has seen in the turn before

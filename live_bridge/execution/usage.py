@@ -1,8 +1,10 @@
 """Reads the token counts of an answer that is not streamed."""
 
+import math
 import re
 
 from live_bridge.execution.answer_events import USED_TOKENS
+from live_bridge.execution.request import BYTES_PER_TOKEN, ESCAPE_BYTES
 
 USAGE_BYTES = 1000
 """Maximum length of `usage` that is searched."""
@@ -10,6 +12,7 @@ _PROMPT_TOKENS = re.compile(rb'"(?:prompt|input)_tokens"\s*:\s*([0-9]{1,9})\b')
 _CACHED_TOKENS = re.compile(rb'"cache_(?:creation|read)_input_tokens"\s*:\s*([0-9]{1,9})\b')
 """Anthropic's API leaves these out of `input_tokens`."""
 _CACHE_HITS = re.compile(rb'"(?:cached|cache_read_input)_tokens"\s*:\s*([0-9]{1,9})\b')
+_TEXT = re.compile(rb'"(?:content|text|reasoning|reasoning_content|thinking|arguments)"\s*:\s*"((?:[^"\\]++|\\.)*+)"')
 _COUNT = re.compile(rb" ?([0-9]{1,9})\b")
 
 
@@ -19,6 +22,12 @@ def answer_tokens(body: bytes | bytearray) -> int:
     The body is not parsed: a peer could send one that takes seconds and gigabytes.
     """
     return token_counts(body)[1]
+
+
+def text_tokens(body: bytes | bytearray) -> int:
+    """Estimate the tokens of a complete answer from the length of its text, likewise."""
+    size = sum(len(text[1]) - ESCAPE_BYTES * text[1].count(b"\\u") for text in _TEXT.finditer(body))
+    return max(math.ceil(size / BYTES_PER_TOKEN), 0)
 
 
 def cached_tokens(body: bytes) -> int | None:

@@ -41,7 +41,7 @@ from live_bridge.execution.request import (
     read_object,
     requested_usage,
 )
-from live_bridge.execution.usage import answer_tokens, cached_tokens, token_counts
+from live_bridge.execution.usage import answer_tokens, cached_tokens, text_tokens, token_counts
 from live_bridge.execution.writers import ResponseWriter, StreamWriter, as_sent, deliver_refusal, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
@@ -601,6 +601,7 @@ class PeerResponse:
         else:
             attempt.prompt_tokens = token_counts(body)[0]
             attempt.tokens = self.counted()
+            attempt.text_tokens = 0 if attempt.tokens else text_tokens(body)
             attempt.reported_cached = cached_tokens(body)
             headers = from_peer(head.headers)
             if self.meter:

@@ -38,6 +38,8 @@ from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.reserve_model import FORMULA
 from wwwserve.served_limits import served_limits
 
+USUAL_PREDICTOR = {"length_predictor": None, "length_forecast_sigma": 0.5}
+"""As in conf/env/_base.yaml."""
 FAKE_TIME_SCALE = 20.0
 """Default market seconds per wall-clock second with fake engines."""
 READY_S, LAUNCH_READY_S = 300.0, 900.0
@@ -101,7 +103,11 @@ class ClusterConfig(NamedTuple):
                 file = Path(folder, f"{group}_of_the_card.yaml")
                 file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
                 words.append(f"{group}={file}")
-            return simulate(words, compiled=self.is_elastic and bool(policies), streams=self.streams)
+            episode = simulate(words, compiled=self.is_elastic and bool(policies), streams=self.streams)
+        given = dict(word.partition("=")[::2] for word in self.scenario)
+        env = _with_given(dict(self.trained).get("env") or _scenario_values(given.get("env", "")), given)
+        has_predictor = _predicts_lengths(env, is_elastic=episode.is_elastic) and not env.get("size_estimator")
+        return episode.with_predictor() if has_predictor else episode
 
 
 FAKE_CLUSTER = ClusterConfig("fake", time_scale=1.0, nodes=None, urls=(), launch_model=None, overrides={}, scenario=())
@@ -259,22 +265,41 @@ def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> t
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
     else:
         words.append(f"env={scenario}")
-    env = trained.get("env", {})
-    with suppress(ConfigError):  # the simulator reports it
-        env = env or load("env", given.get("env") or scenario)[0]
-    words += _forecasts_of_nodes(env, given)
+    env = trained.get("env") or _scenario_values(given.get("env") or scenario)
+    words += _choose_forecasts(env, given, is_elastic=is_elastic)
     if is_elastic and (load_terms(market.name).payment or (training and training.is_selfish)):
         sets_reserve = "env" not in trained and (env.get("limits") or {}).get("reserve", FORMULA) != FORMULA
         words += _limits_of_serve(env, given, () if sets_reserve else policies)
     return words, trained, is_elastic
 
 
-def _forecasts_of_nodes(env: dict[str, Any], given: dict[str, str]) -> list[str]:
+def _scenario_values(name: str) -> dict[str, Any]:
+    with suppress(ConfigError):  # the simulator reports it
+        return load("env", name)[0]
+    return {}
+
+
+def _with_given(env: dict[str, Any], given: dict[str, str]) -> dict[str, Any]:
+    """Return a scenario with the command line's settings of its forecasts."""
+    keys = (f"env.{name}" for name in (*USUAL_PREDICTOR, "size_estimator"))
+    return env | {key.removeprefix("env."): parse_value(key, given[key]) for key in keys if key in given}
+
+
+def _predicts_lengths(env: dict[str, Any], *, is_elastic: bool) -> bool:
+    return not is_elastic if env.get("length_predictor") is None else bool(env["length_predictor"])
+
+
+def _choose_forecasts(env: dict[str, Any], given: dict[str, str], *, is_elastic: bool) -> list[str]:
     """Return the override that lets simulated providers forecast lengths as nodes do, unless the user has chosen a rule."""
-    key = "env.length_predictor"
-    has_predictor = parse_value(key, given[key]) if key in given else env.get("length_predictor")
-    is_chosen = "env.size_estimator" in given or env.get("size_estimator") is not None
-    return [] if has_predictor or is_chosen else ["env.size_estimator=true"]
+    if "env.size_estimator" in given:
+        return []
+    env = _with_given(env, given)
+    if _predicts_lengths(env, is_elastic=is_elastic):
+        if any(f"env.{key}" in given for key in USUAL_PREDICTOR):  # the command line overrides a file or a card
+            return ["env.size_estimator=false"] if env.get("size_estimator") else []
+        if any(env.get(key, usual) != usual for key, usual in USUAL_PREDICTOR.items()):
+            return []
+    return ["env.size_estimator=true"] if env.get("size_estimator") is None else []
 
 
 def _advised_reserve(policies: Sequence[str]) -> str | None:

@@ -21,6 +21,7 @@ from live_bridge.engine.process import (
     can_compile_kernels,
     environment_of,
     find_python,
+    runs_vllm_directly,
 )
 from live_bridge.engine.vllm_args import (
     attention_backend,
@@ -31,12 +32,11 @@ from live_bridge.engine.vllm_args import (
     option_text,
     parallel_size,
     running_limit,
-    with_defaults,
 )
 from live_bridge.errors import UserError
 from wwwserve.conf import ConfigError
 from wwwserve.conf.checkpoint import read_checkpoint
-from wwwserve.conf.model_shape import read_shape
+from wwwserve.conf.model_shape import names_experts, read_shape
 from wwwserve.conf.roofline import MEMORY_UTILIZATION, Parallelism
 from wwwserve.conf.validation import warn_once
 
@@ -121,6 +121,23 @@ class Placement:
         names = " + ".join(gpu.name for gpu in self.gpus) or "one CPU core"
         return names if self.sharers == 1 else f"1/{self.sharers} of {names}"
 
+    def args_beside(self, args: Sequence[str]) -> list[str]:
+        """Return those of its arguments that the owner's do not replace.
+
+        The file of --config is usually that of one server on a whole GPU, so its share of memory counts only if it fits.
+        """
+        if not option(args, "--gpu-memory-utilization"):
+            return self.args
+        share = memory_share(args)
+        own_share = memory_share([*self.args, *args])
+        if own_share >= share or all(share * self.sharers * gpu.total_gib <= gpu.free_gib for gpu in self.gpus):
+            return []
+        warn_once(
+            f"vLLM's arguments: {self.sharers} engines share a GPU, so each gets --gpu-memory-utilization {own_share:g} "
+            f"instead of {share:g} in --config; give that option as an argument to choose another share"
+        )
+        return self.args
+
 
 @dataclass(frozen=True)
 class Hardware:
@@ -184,7 +201,9 @@ class Hardware:
     def _check_deep_gemm(self, model: str, args: Sequence[str]) -> None:
         """On Hopper and Blackwell, vLLM takes DeepGEMM without looking for nvcc. `environment_of` turns it off by default."""
         wanted = os.environ.get("VLLM_USE_DEEP_GEMM")
-        if wanted == "0" or can_compile_deep_gemm(environment_of([self.python])) or not _has_fp8_blocks(model):
+        if wanted == "0" or not runs_vllm_directly([self.python]):
+            return
+        if can_compile_deep_gemm(environment_of([self.python])) or not _has_fp8_blocks(model):
             return
         cause = f"{model}: vLLM multiplies its block-FP8 weights with DeepGEMM, which needs nvcc 12.9 or newer, and finds none"
         advice = "set CUDA_HOME to such a CUDA toolkit"
@@ -197,7 +216,7 @@ class Hardware:
         """Refuse a model whose folder is missing, or for which the GPUs are occupied or too small."""
         if model.startswith(("/", ".")) and not Path(model).exists():
             raise UserError(f"{model}: does not exist; name the folder of a model, or a model of the Hugging Face Hub")
-        share = memory_share(with_defaults(placement.args, args))
+        share = memory_share([*placement.args_beside(args), *args])
         for gpu in placement.gpus:
             if gpu.free_gib < (needed_gib := share * placement.sharers * gpu.total_gib):
                 raise UserError(
@@ -229,10 +248,11 @@ def _why_flashinfer(capability: tuple[int, ...], args: Sequence[str]) -> str:
 
 def _weight_gib_per_gpu(model: str, args: Sequence[str]) -> float:
     try:
-        shape = read_shape(model)
-        expert_share = shape.expert_bytes / shape.total_bytes
+        expert_share = read_shape(model).expert_share
     except ConfigError:  # assume the best
-        expert_share = 1.0 if any("expert" in key for key in _config_of(model)) else 0.0
+        expert_share = 1.0
+        with suppress(ConfigError):
+            expert_share = 1.0 if names_experts(read_checkpoint(model).config) else 0.0
     return _weight_bytes(model) / 2**30 * parallelism(args).weight_share(expert_share) / parallel_size(args, "tensor")
 
 

@@ -18,7 +18,16 @@ from live_bridge.clock import Clock
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, Headers, HttpError
 from live_bridge.tools.clients import CHAT, COMPLETIONS, Chats, OrdinaryClients, api_key_of, length_fields
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, client_of, details_of, with_details
+from live_bridge.tools.scenario import (
+    FAILED,
+    FINISHED,
+    UNFINISHED,
+    PredictingClient,
+    RequestSpec,
+    client_of,
+    details_of,
+    with_details,
+)
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 
@@ -202,17 +211,19 @@ class LoadGenerator:
         return self.outcomes
 
     def _post_of(self, ask: RequestSpec, seed: int, sessions: dict[int, bytes], chats: Chats) -> _Post:
-        model, application = self._targets[ask.provider].model, client_of(ask).application
-        if not (self._clients and application):
-            headers = [*JSON, (b"x-expected-output-tokens", b"%d" % ask.forecast_tokens)]
-            return _Post(COMPLETIONS, headers, body_of(ask, model, seed, stream=self._stream, sessions=sessions))
+        model, client = self._targets[ask.provider].model, client_of(ask)
+        forecast = b"x-expected-output-tokens", b"%d" % ask.forecast_tokens
+        if not (self._clients and client.application):
+            return _Post(COMPLETIONS, [*JSON, forecast], body_of(ask, model, seed, stream=self._stream, sessions=sessions))
         limit = self._clients.limit_of(ask)
         prompt: dict[str, Any]
         if limit:
             path, prompt = COMPLETIONS, {"prompt": list(prompt_of(ask, seed, sessions))}
         else:
             path, prompt = CHAT, {"messages": self._clients.messages_of(ask, seed, chats)}
-        headers = [*JSON, (b"authorization", f"Bearer {api_key_of(application)}".encode())]
+        headers = [*JSON, (b"authorization", f"Bearer {api_key_of(client.application)}".encode())]
+        if isinstance(client, PredictingClient):
+            headers.append(forecast)
         return _Post(path, headers, _body(ask, model, prompt, length_fields(ask.output_tokens, limit), stream=self._stream))
 
     def _note(self, number: int, **values: Any) -> None:

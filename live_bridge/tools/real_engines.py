@@ -147,7 +147,7 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
             )
         hardware.select_devices(placement.gpus, args)
         host.check_launch(config.launch_model, args, placement)
-        share = [] if option(args, "--gpu-memory-utilization") else placement.args
+        share = placement.args_beside(args)
         placed.append({"kind": engine.kind, "url": engine.url, "launch_command": [*placement.prefix, *launch_args(engine), *share]})
     return config._replace(engines=tuple(placed), launch_model=None)
 

@@ -79,6 +79,10 @@ class ClientSpec(NamedTuple):
     max_tokens: int = 0  # the limit that it states; 0 = none
 
 
+class PredictingClient(ClientSpec):
+    """A client that also states the simulator's forecast, which no node could make."""
+
+
 class DetailedRequestSpec(RequestSpec):
     """A request with details, which still unpacks like a `RequestSpec`."""
 
@@ -226,6 +230,13 @@ class Episode(NamedTuple):
     def without_clients(self) -> "Episode":
         """Return it as earlier releases recorded it, so that each request states its length and its forecast."""
         return self._replace(demand=[with_details(request, **details_of(request)._asdict()) for request in self.demand])
+
+    def with_predictor(self) -> "Episode":
+        """Return it with clients that tell the nodes the forecasts of the simulator's length predictor."""
+        demand = [
+            with_details(request, PredictingClient(*client_of(request)), **details_of(request)._asdict()) for request in self.demand
+        ]
+        return self._replace(demand=demand)
 
     @property
     def initial_wealth(self) -> float:

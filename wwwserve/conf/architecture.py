@@ -48,10 +48,15 @@ class Architecture:
         self.idle_weights = self._idle_weights()
 
     @property
+    def unread(self) -> dict[str, Any]:
+        """The settings that no rule has read."""
+        return {key: value for key, value in self._config.items() if value and key not in self._read_keys}
+
+    @property
     def unknown_keys(self) -> list[str]:
         """Keys that look as if they changed a size, and that no rule has read."""
-        unread = (key for key, value in self._config.items() if value and key not in self._read_keys)
-        return sorted({key for key in unread if _SIZE_KEY.search(key) and not _HARMLESS_KEY.search(key)} | self._unknown_layers)
+        sizes = {key for key in self.unread if _SIZE_KEY.search(key) and not _HARMLESS_KEY.search(key)}
+        return sorted(sizes | self._unknown_layers)
 
     def _get(self, *keys: str) -> Any:
         """Return the first of these keys that is set; model families name one thing differently."""

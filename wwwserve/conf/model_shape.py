@@ -1,5 +1,6 @@
 """Sizes a model's weights: by its checkpoint where that is known, and otherwise by its config."""
 
+import re
 from collections import Counter
 from dataclasses import dataclass
 
@@ -10,6 +11,7 @@ from wwwserve.conf.validation import ConfigError
 
 _TOLERATED_RATIO = 1.15
 """Between the sizes by the checkpoint and by its config."""
+_EXPERT_KEY = re.compile("expert|moe", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -23,6 +25,24 @@ class ModelShape:
     has_fp8_cache: bool
     source: str  # of the bytes
     warnings: list[str]
+    has_unsized_experts: bool = False  # its config names experts in a way that no rule reads
+
+    @property
+    def expert_share(self) -> float:
+        """The share of the weights that data-parallel ranks split; all of them if it is unknown."""
+        return 1.0 if self.has_unsized_experts else self.expert_bytes / self.total_bytes
+
+
+def names_experts(config: object) -> bool:
+    """Return whether a key at any depth has experts in its name. Dense models of such a family set it to 0, 1 or nothing."""
+    if isinstance(config, list):
+        return any(map(names_experts, config))
+    if not isinstance(config, dict):
+        return False
+    return any(
+        (_EXPERT_KEY.search(key) and (value is True or (value and value != 1))) or names_experts(value)
+        for key, value in config.items()
+    )
 
 
 def read_shape(model: str, quantization: str | None = None) -> ModelShape:
@@ -74,4 +94,5 @@ def _shape(model: str, checkpoint: Checkpoint, override: str | None) -> ModelSha
         has_fp8_cache=quantization.has_fp8_cache,
         source=checkpoint.source,
         warnings=warnings,
+        has_unsized_experts=not expert_bytes and names_experts(architecture.unread),
     )

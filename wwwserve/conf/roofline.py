@@ -263,7 +263,7 @@ def derive_profile(description: str, parallel: Parallelism | None = None) -> dic
     heads = shape.architecture.heads
     if heads % options.tp:
         raise ConfigError(f"{description}: tp must divide the {heads} attention heads, got {options.tp}; correct it")
-    held_bytes = shape.total_bytes * parallel.weight_share(shape.expert_bytes / shape.total_bytes)
+    held_bytes = shape.total_bytes * parallel.weight_share(shape.expert_share)
     kv_tokens, sequences = _capacity(description, gpu, replace(shape, total_bytes=held_bytes), options)
     notes = _assumptions(gpu, shape, options, kv_tokens)
     kv_tokens = parallel.ranks * (options.kv_tokens or kv_tokens * parallel.pipeline * parallel.decode_context)

@@ -20,7 +20,7 @@ from vllm.v1.outputs import ModelRunnerOutput
 
 from live_bridge.engine.paced.model import EOS, WORD_IDS, write_model
 from live_bridge.engine.paced.pace import Chunk, Pace, StepClock, step_s
-from live_bridge.engine.vllm_args import with_defaults
+from live_bridge.engine.vllm_args import option, with_defaults
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = init_logger("vllm.paced")
@@ -160,9 +160,13 @@ def serve(pace: str, args: Sequence[str], launched_s: float) -> None:
             "--max-logprobs=0",
             "--enforce-eager",
         ]
+        context = min(MAX_CONTEXT, BLOCK_TOKENS * profile.kv_blocks)
+        if (option(args, "--max-model-len") or 0) > context:  # vLLM would refuse the --config of a larger engine
+            LOG.warning("--max-model-len: the profile allows %d tokens, which overrides a larger value in --config", context)
+            required.append(f"--max-model-len={context}")
         defaults = [
             "--served-model-name=paced",
-            f"--max-model-len={min(MAX_CONTEXT, BLOCK_TOKENS * profile.kv_blocks)}",
+            f"--max-model-len={context}",
             f"--max-num-seqs={profile.max_num_seqs}",
             f"--max-num-batched-tokens={profile.max_num_batched_tokens}",
             "--stream-interval=4",

@@ -111,7 +111,7 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
         select_devices(placement.gpus, args)
         host.check_launch(model, args, placement)
         url = f"http://127.0.0.1:{port}"
-        all_args = _serving_args(args, placement.args)
+        all_args = _serving_args(args, placement.args_beside(args))
         label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
         files = sorted((file.name, file.stat().st_mtime_ns) for file in Path(model).glob("*") if file.is_file())
         engines.append(
@@ -131,10 +131,10 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
 
 
 def _serving_args(args: Sequence[str], of_placement: Sequence[str] = ()) -> list[str]:
-    defaults = [*SERVING_ARGS, *of_placement]
+    defaults = [*SERVING_ARGS]
     if (active := option(args, "--max-num-active-seqs") or 0) > PLACES:  # vLLM would refuse to start
         defaults += ["--max-num-seqs", f"{active:.0f}"]
-    return with_defaults(defaults, args)
+    return with_defaults(defaults, [*of_placement, *args])
 
 
 def described(names: Sequence[str], count: int | None, args: Sequence[str], folder: Path) -> list[Engine]:

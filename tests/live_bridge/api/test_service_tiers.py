@@ -38,6 +38,14 @@ async def test_tiers_come_from_request_or_key_and_are_told_to_engine_user_and_op
             await nodes.ask(0, path=path, headers=headers, store=False)
             sent = engine.asked[-1]
             assert (sent.path, sent.header(b"x-vllm-priority"), json.loads(sent.body)["priority"]) == (path, b"2", 2)
+            for headers, fields, priority in (
+                ([(b"X-Vllm-Priority", b"100")], {}, 100),
+                ([(b"X-Vllm-Priority", b"last")], {"priority": 7}, 7),
+                ([(b"X-Vllm-Priority", b"9" * 30)], {"priority": []}, 2**31 - 1),
+            ):
+                await nodes.ask(0, path=path, headers=[(b"authorization", b"Bearer usual"), *headers], store=False, **fields)
+                sent = engine.asked[-1]
+                assert int(sent.header(b"x-vllm-priority")) == json.loads(sent.body)["priority"] == priority, "it may yield"
 
 
 def test_a_field_that_the_node_sets_replaces_that_of_the_client() -> None:

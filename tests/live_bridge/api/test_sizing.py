@@ -2,11 +2,12 @@ import json
 import subprocess
 import sys
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from live_bridge.api.sizing import FILE, RequestSizer
+from live_bridge.engine.answers import read_answer
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import parse_request
 from live_bridge.http.types import Request
@@ -65,3 +66,24 @@ def test_a_node_sees_its_demand_whatever_its_clients_send(tmp_path, seed):
     command = [sys.executable, "-m", "tests.live_bridge.seen_demand", str(seed), str(tmp_path)]
     run = json.loads(subprocess.check_output(command, cwd=Path(__file__).parents[3]))
     assert all(0.8 < ratio < 1.2 for ratio in run["seen_over_true"]), run
+
+
+@pytest.mark.parametrize(
+    ("choice", "learned"),
+    [
+        ({"text": " abc" * 400, "logprobs": {"tokens": [" abc"] * 400}}, 400),
+        ({"message": {"reasoning": "жж" * 100, "content": "abcd" * 100}}, 200),
+        ({"audio": "abcd" * 50}, 1000),
+    ],
+)
+async def test_an_answer_without_usage_counts_by_its_text_so_that_the_demand_becomes_known(tmp_path, choice, learned):
+    sizer = sizer_in(tmp_path)
+    reply = Mock(status=200, headers=[], body=AsyncMock(return_value=json.dumps({"choices": [choice]}).encode()))
+    for _ in range(10):
+        job = job_of(sizer)
+        job.begin_attempt(0)
+        await read_answer(reply, job, AsyncMock(), float, job.facts.usage, None)
+        assert sizer.record(job) == (0, 0), "an estimate is not shown as measured"
+    size = job_of(sizer).size
+    sizer.estimator.survey([(size, learned / 2)] * 4)
+    assert size.answer == learned and not size.is_unknown

@@ -9,11 +9,13 @@ import time
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from live_bridge import factory
 from live_bridge.config import node_settings
+from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.monitor import engine_key
 from live_bridge.engine.process import EngineProcess, LaunchError, command, environment_of
 from live_bridge.errors import UserError
@@ -241,3 +243,18 @@ def test_only_an_engine_that_the_node_starts_gets_the_key_in_its_environment(mon
     engine = {"engine.kind": "vllm", "engine.url": "http://127.0.0.1:8000"}
     assert engine_key(node_settings(None, engine)) == []
     assert engine_key(node_settings(None, engine | {"engine.launch_command": ["true"]})) == [(b"authorization", b"Bearer key")]
+
+
+async def test_a_script_that_fails_in_deep_gemm_is_launched_again_without_it(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.delenv("VLLM_USE_DEEP_GEMM", raising=False)
+    script = 'echo "RuntimeError: deep_gemm is ${VLLM_USE_DEEP_GEMM-unset}"; exit 1'
+    values = {"engine.kind": "vllm", "engine.url": "http://127.0.0.1:8000", "engine.launch_command": ["sh", "-c", script]}
+    driver = EngineDriver(node_settings(None, values | {"data_dir": str(tmp_path)}), Mock(), AsyncMock(serves=False, root=""))
+    for value in "unset", "0":
+        former = driver.process
+        start = asyncio.create_task(driver.start())
+        while driver.process is former or not driver.exit_error():
+            await asyncio.sleep(0.02)
+        start.cancel()
+        assert driver.process.tail(1).endswith(value)
+    await driver.close(has_served=False)

@@ -146,7 +146,7 @@ async def test_work_has_the_tier_that_was_offered_whatever_its_body_says(tmp_pat
     ):
         (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
         await peer.open()
-        body = b'{"prompt":"hello","max_tokens":8,"service_tier":"priority"}'
+        body = b'{"prompt":"hello","max_tokens":8,"service_tier":"priority","priority":9}'
         assert (await peer.work(node, await peer.offer(node), await peer.hold(node), body))[0] == 200
         assert json.loads(engine.asked[0].body)["priority"] == TIER_NAMES.index("flex")
         await peer.leave()

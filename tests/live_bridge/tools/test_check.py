@@ -17,7 +17,7 @@ from live_bridge.engine.periodic import every
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report, sizing
 from live_bridge.tools.check.steps import Steps
-from live_bridge.tools.hardware import Gpu, Hardware, Placement
+from live_bridge.tools.hardware import Gpu, Hardware, Placement, memory_share
 from live_bridge.tools.metric_diff import numbers
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.forked_nodes import ForkedCluster
@@ -371,3 +371,21 @@ def test_the_owners_config_file_overrides_the_defaults_of_a_check(tmp_path, capl
     assert engine.args == ["--served-model-name", "m", "--stream-interval", "4", "--config", str(file)]
     assert engine.context == 8192 and not engine.settings["priority_scheduling"]
     assert "overrides 1 in --config" in caplog.text
+
+
+def test_engines_on_one_gpu_get_their_part_of_it_if_the_share_of_the_config_file_does_not_fit(tmp_path, caplog):
+    file = tmp_path / "vllm.yaml"
+    file.write_text("gpu-memory-utilization: 0.9")
+    args = ["--config", str(file)]
+    card = Gpu("0", gpu_host.CARD, 80, 80)
+    for cards, share in ((card, card), 0.9), ((card,), 0.45):
+        engine, _ = engines.to_launch(Hardware(sys.executable, "0", "cuda", cards), ["m"], 2, args, tmp_path)
+        assert memory_share(engine.command) == share
+    assert "instead of 0.9 in --config" in caplog.text
+
+
+def test_the_estimate_splits_a_model_with_experts_of_unknown_size_among_its_ranks(tmp_path):
+    (tmp_path / "config.json").write_text(json.dumps(LLAMA_8B | {"ffn_config": {"moe_num_experts": 16}}))
+    (tmp_path / "model.safetensors.index.json").write_text(json.dumps({"metadata": {"total_size": 200e9}}))
+    [engine] = engines.described([f"h100:{tmp_path}"], 1, ["-dp", "8"], tmp_path)
+    assert engines.estimated_profile(engine).kv_blocks > 0

@@ -139,3 +139,24 @@ async def test_a_stored_check_keeps_its_requests_and_forecasts(tmp_path, monkeyp
         await Steps(experiment(tmp_path), None).run()
     config, played, *_ = play.call_args.args
     assert ("env.size_estimator=true" in config.scenario) == bool(client_of(played.demand[0]).application) == is_new
+
+
+@pytest.mark.parametrize(
+    ("in_file", "settings", "has_predictor"),
+    [
+        ({}, [], False),
+        ({}, ["env.length_predictor=true"], True),
+        ({}, ["env.length_forecast_sigma=0"], True),
+        ({}, ["env.length_predictor=true", "env.size_estimator=true"], False),
+        ({"length_predictor": True}, [], True),
+        ({"length_forecast_sigma": 0.1}, [], True),
+        ({"size_estimator": True}, ["env.length_predictor=true"], True),
+    ],
+)
+async def test_nodes_get_the_forecasts_of_a_predictor_that_the_user_has_chosen(tmp_path, in_file, settings, has_predictor):
+    file = tmp_path / "own.yaml"
+    file.write_text(yaml.safe_dump({"defaults": ["tiny"]} | in_file))
+    first = config_of([], f"--scenario={file}", "market=paper", *settings).simulate([]).demand[0]
+    asked = with_details(request(), client_of(first))
+    [sent] = await send([asked], OrdinaryClients())
+    assert sent.header(FORECAST_HEADER) == (b"7" if has_predictor else None) and sent.header(b"authorization")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import node_settings
@@ -217,11 +218,18 @@ def test_a_file_of_engines_may_be_utf_16_and_name_files_beside_it(tmp_path):
         ("-dp 2", {}, False),
         ("-pcp 2", {}, False),
         ("-dp 2", {"num_experts": 8}, True),
+        ("-dp 2", {"num_experts": 1, "enable_moe_block": False}, False),
+        ("-dp 2", {"ffn_config": {"moe_num_experts": 16}}, True),
+        ("-dp 2", LLAMA_8B, False),
+        ("-dp 2", LLAMA_8B | {"n_experts": 8}, True),
+        ("-dp 2", LLAMA_8B | {"blocks": [{"ffn": {"experts": 8}}]}, True),
+        ("-dp 2", None, True),
     ],
 )
 def test_weights_are_split_or_copied_as_in_vllm(tmp_path, args, config, fits):
     (tmp_path / "model.safetensors").write_bytes(bytes(1200))
-    (tmp_path / "config.json").write_text(json.dumps(config))
+    if config is not None:
+        (tmp_path / "config.json").write_text(json.dumps(config))
     host = hardware.Hardware("python", "0", "cuda", (hardware.Gpu("0", "a card", 1000 / 2**30, 1000 / 2**30),) * 2)
     with nullcontext() if fits else pytest.raises(UserError, match="its weights need"):
         host.check_memory(str(tmp_path), args.split(), host.default_placement(args.split()))
@@ -274,3 +282,25 @@ def test_flashinfer_needs_a_newer_nvcc_on_sm_12(tmp_path, monkeypatch, release, 
     host = host_with_nvcc(tmp_path, monkeypatch, release, capability)
     with nullcontext() if works else pytest.raises(UserError, match="SM 12"):
         host.check_launch("m", ["--kv-cache-dtype=fp8"], host.place(0, 1))
+
+
+@pytest.mark.parametrize(
+    ("command", "setting"),
+    [
+        ("vllm serve m", "0"),
+        ("env CUDA_VISIBLE_DEVICES=0 taskset -c 0-3 python3 -m vllm.entrypoints.openai.api_server", "0"),
+        ("./start_vllm.sh", None),
+        ("sh -c vllm", None),
+        ("conda run -n cuda13 vllm serve m", None),
+        ("python launcher.py", None),
+        ("./python -m vllm.entrypoints.openai.api_server", None),
+    ],
+)
+def test_deep_gemm_stays_on_for_a_command_that_may_select_another_toolkit(tmp_path, monkeypatch, command, setting):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("CUDA_HOME", str(tmp_path))
+    for name in "VLLM_USE_DEEP_GEMM", "DG_JIT_NVCC_COMPILER":
+        monkeypatch.delenv(name, raising=False)
+    Path("python").write_text('#!/bin/sh\nCUDA_HOME=/opt/cuda-13.0 exec python3 "$@"')
+    Path("python").chmod(0o755)
+    assert environment_of(command.split()).get("VLLM_USE_DEEP_GEMM") == setting
