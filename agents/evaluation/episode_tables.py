@@ -94,7 +94,7 @@ def record_tables(simulation: Simulation, policies: "Sequence[LoadedPolicy]", ep
 
 def _requests(log: np.ndarray, horizon_s: float) -> Columns:
     has_left = (log["buyer"] == 1) & (log["seller"] < 0)
-    return {name: log[name] for name in log.dtype.names or ()} | {
+    columns = {name: log[name] for name in log.dtype.names or ()} | {
         **{name: np.where(np.isfinite(log[name]), log[name], np.nan) for name in ("latency_s", "ttft_s", "value")},
         "status": np.where(has_left, "left", np.take(_STATUS_NAMES, log["status"])),
         "tier": np.take(TIER_NAMES, log["tier"]),
@@ -103,6 +103,9 @@ def _requests(log: np.ndarray, horizon_s: float) -> Columns:
         "turned_away": (has_left & (log["executor"] >= 0)).astype(int),
         "executor": np.where(has_left, -1, log["executor"]),
     }
+    names = log.dtype.names or ()
+    added = names[names.index("value") + 1 :]  # scripts read by position, so the fields since 0.13.0 follow the derived columns
+    return {name: column for name, column in columns.items() if name not in added} | {name: columns[name] for name in added}
 
 
 def _concatenate(tables: Sequence[Columns]) -> Columns:

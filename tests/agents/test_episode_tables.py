@@ -46,3 +46,9 @@ def test_tables_are_of_the_scored_episodes_even_if_a_policy_cannot_repeat_them()
 def test_tables_hold_only_evaluated_episodes():
     with pytest.raises(ConfigError, match="table_episodes must be <= seeds = 2"):
         configure_for_policies(Settings, ["seeds=2", "table_episodes=3"], "evaluate")
+
+
+def test_new_columns_of_requests_come_last():
+    settings = configure_for_policies(Settings, ["env=tiny", "market=wwwserve"], "evaluate")
+    columns = list(record_tables(settings, [load("paper")], 1, 0)["requests"])
+    assert columns[21:27] == ["value", "attained", "due", "turned_away", "max_tokens", "application"]
