@@ -39,6 +39,7 @@ from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, quoted, text_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import continuing
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
 
 STOPPED = 130
@@ -100,7 +101,7 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
         if is_sweep and not folder.exists():  # up to 0.10.0, the swept values were part of the digest
             folder = _auto_sweep_folder(settings)
         overrides = [*overrides, f"{key}={folder.as_posix()}"]
-    if not is_sweep and (folder / "config.yaml").exists():
+    if not is_sweep and StoredRun(folder).exists:
         try:
             configure(RunConfig, overrides)
         except ConfigError:  # a file that the first start read may be gone; any other error is raised again
@@ -115,8 +116,8 @@ def _configure_sweep(overrides: Sequence[str]) -> list[RunConfig]:
     except ConfigError:
         by_key = {key_of(override): override for override in overrides}
         if "resume" in by_key and text_of(by_key["resume"]) == AUTO:
-            for config in sorted(Path(text_of(by_key["hydra.sweep.dir"])).glob("*/config.yaml"))[:1]:
-                with continuing(config.parent):
+            for run in StoredRun.all_in(Path(text_of(by_key["hydra.sweep.dir"])))[:1]:
+                with continuing(run.folder):
                     return list(configure_each(RunConfig, overrides))
         raise
 
@@ -160,14 +161,14 @@ def job(config: DictConfig) -> float:
         os.chdir(launch_folder)  # Ray's workers start elsewhere, and settings may hold relative paths
     try:
         continues_sweep = config.get("resume") == AUTO and HydraConfig.get().mode == RunMode.MULTIRUN
-        has_moved = continues_sweep and not (folder / "config.yaml").exists()
+        has_moved = continues_sweep and not StoredRun(folder).exists
         with continuing(find_by_command(folder.parent, HydraConfig.get().overrides.task) if has_moved else None):
             run = checked(RunConfig, config, HydraConfig.get())
         check_fits(run)
         undoing = undoing_overrides(run)
         if continues_sweep:
             folder = _folder_in_sweep(run, folder)
-        if continues_sweep and not (folder / "config.yaml").exists():
+        if continues_sweep and not StoredRun(folder).exists:
             run = _joining(run, folder.parent)
             folder = _folder_in_sweep(run, folder)
         elif not run.resume and HydraConfig.get().mode == RunMode.MULTIRUN:
@@ -194,7 +195,7 @@ def job(config: DictConfig) -> float:
 
 def _joining(run: RunConfig, sweep: Path) -> RunConfig:
     """Give a new run the defaults of those in its sweep, and the lengths that they have read from the same logs."""
-    others = [config.parent for config in sorted(sweep.glob("*/config.yaml"))]
+    others = [other.folder for other in StoredRun.all_in(sweep)]
     with suppress(ConfigError):  # a damaged run reports that itself
         if undoing_overrides(run) and began_with_former_defaults(others):
             way_out = "for today's defaults, set another hydra.sweep.dir"
@@ -212,7 +213,7 @@ def _scenario_of(overrides: Sequence[str]) -> set[str]:
 
 def _folder_in_sweep(run: RunConfig, assigned: Path) -> Path:
     """Return the folder in which a run was started. Hydra assigns folders by position, which changes with the swept values."""
-    if (assigned / "config.yaml").exists():
+    if StoredRun(assigned).exists:
         return assigned
     config = HydraConfig.get()
     fixed = config.job.config.override_dirname.exclude_keys

@@ -10,16 +10,12 @@ from omegaconf import OmegaConf
 from wwwserve.agents.training.derived_defaults import FORMER_VALUES, defaults_in
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
-from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import derived_keys, key_of
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
 
 Run = TypeVar("Run", bound=RunConfig)
 FORMER_DEFAULTS = ("quote_search.share=0", "agents.heads=null")
-
-
-def is_of_earlier_release(stored: Mapping[str, Any]) -> bool:
-    return "activation" not in stored.get("agents", {})
 
 
 def former_overrides(stored: Mapping[str, Any]) -> list[str]:
@@ -32,7 +28,7 @@ def former_overrides(stored: Mapping[str, Any]) -> list[str]:
 
 def with_former_defaults(run: Run, folder: Path, given: Collection[str] = ()) -> Run:
     """Undo these defaults if the run in `folder` began without them. The keys that the user has `given` stay."""
-    stored = read_yaml(folder / "config.yaml") if (folder / "config.yaml").exists() else {}
+    stored = StoredRun(folder).settings
     if stored.get("agents", {}).get("name") != run.agents.name:
         return run
     former = {key_of(override) for override in former_overrides(stored)} - set(given)
@@ -65,13 +61,13 @@ def without_new_defaults(run: Run) -> Run:
 
 def began_with_former_defaults(folders: Iterable[Path]) -> bool:
     """Whether one of these runs is of an earlier release, or has gone without a default that its command gives today."""
-    for folder in folders:
-        stored, written = read_yaml(folder / "config.yaml"), folder / ".hydra" / "config.yaml"
+    for run in map(StoredRun, folders):
+        stored = run.settings
         if "networks" not in stored.get("agents", {}) or stored["agents"]["name"] == "ppo_reserve":
             continue
-        if is_of_earlier_release(stored):
+        if run.predates("0.12.0"):
             return True
-        derived = derived_keys(OmegaConf.create(read_yaml(written))) if written.exists() else []
+        derived = derived_keys(OmegaConf.create(written)) if (written := run.hydra_record("config")) else []
         if any(key_of(override) in derived for override in former_overrides(stored)):
             return True
     return False

@@ -8,10 +8,11 @@ from typing import Any, TypeVar
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.readings import READ, reading_digests, scenario_digests, warn_of_former_readers
+from wwwserve.agents.training.readings import reading_digests, scenario_digests, warn_of_former_readers
 from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.conf import ConfigError, read_yaml
-from wwwserve.conf.stored_lengths import INPUTS_FILE, is_newer, log_record, read_digests
+from wwwserve.conf import ConfigError
+from wwwserve.conf.stored_lengths import is_newer, log_record
+from wwwserve.conf.stored_run import INPUTS_FILE, READ, StoredRun
 from wwwserve.conf.validation import warn_once
 
 Run = TypeVar("Run", bound=RunConfig)
@@ -36,20 +37,20 @@ class Inputs:
 
     def write(self, folder: Path, earlier: Path | None = None) -> None:
         """Record the digests. Those of logs that were not read again are taken from the `earlier` folder."""
-        stored = read_digests(earlier) if earlier else {}
+        stored = StoredRun(earlier).digests if earlier else {}
         logs = {key: value for key, value in stored.items() if key.endswith((".lengths.log", ".lengths.format"))}
         write_results(folder / INPUTS_FILE, self._digests | logs | self._logs | self._readings)
 
     def unchanged_files(self, folder: Path) -> list[str]:
         """Return the keys whose file has the recorded content, even if its path differs."""
-        stored = read_digests(folder)
+        stored = StoredRun(folder).digests
         return [key for key in self._files if stored.get(key) == self._digests[key]]
 
     def describe_changes(self, folder: Path) -> str | None:
         """Name the inputs whose content or reading differs from the record in `folder`. A missing file is not a change."""
         for key, name in self._scenarios.items():
             warn_of_former_readers(key, name, folder)
-        stored = read_digests(folder)
+        stored = StoredRun(folder).digests
         own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
         changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]
         reread = [key.partition(READ)[0] for key, reading in self._readings.items() if stored.get(key, reading) != reading]
@@ -62,16 +63,16 @@ class Inputs:
         changes = self.describe_changes(folder)
         if changes:
             raise ConfigError(f"resume: {changes}; {way_out}")
-        config = folder / "config.yaml"
-        if config.exists() and not (folder / INPUTS_FILE).exists():  # up to 0.10.0
+        run = StoredRun(folder)
+        if run.exists and not run.has_digests:  # up to 0.10.0
             for key, file in self._files.items():
-                if file.stat().st_mtime > config.stat().st_mtime:
+                if run.is_older_than(file):
                     warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
 
 
 def with_stored_lengths(run: Run, folder: Path, search: Path | None = None) -> Run:
     """Give a run the lengths that the one in `folder` has read from the same, unchanged logs. A `search` holds their digests."""
-    stored = read_yaml(folder / "config.yaml").get("env", {}).get("workloads", {})
+    stored = StoredRun(folder).settings.get("env", {}).get("workloads", {})
     workloads = dict(run.env.workloads)
     for name, workload in run.env.workloads.items():
         record = _log_record(run, name)
@@ -79,7 +80,7 @@ def with_stored_lengths(run: Run, folder: Path, search: Path | None = None) -> R
         if not record or not isinstance(former, dict) or not former.get("stored"):
             continue
         today = asdict(workload)["lengths"]["stored"]
-        recorded = read_digests(search or folder)
+        recorded = StoredRun(search or folder).digests
         if record.keys() <= recorded.keys():
             is_same = record.items() <= recorded.items()
         else:  # up to 0.11.0

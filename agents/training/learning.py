@@ -25,7 +25,7 @@ from wwwserve.agents.training.loop import LoopOptions, Trained
 from wwwserve.agents.training.quote_stage import learn_quote, with_exported_quote
 from wwwserve.agents.training.recipes import PolicyRecipe
 from wwwserve.agents.training.result import METRICS
-from wwwserve.agents.training.resume import AUTO, default_command, run_folder_of
+from wwwserve.agents.training.resume import AUTO, default_command, earlier_folder
 from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
@@ -65,8 +65,8 @@ def learn(
     resumed = options.get("resumed")
     if resumed:
         start = run.quote_search.start if run.quote_search else None
-        resumed = options["resumed"] = with_exported_quote(resumed, _earlier_folder(run, folder), start)
-    warm_start_steps, imitation_steps = _steps_before(run, settings, batch, _earlier_folder(run, folder) if resumed else None)
+        resumed = options["resumed"] = with_exported_quote(resumed, earlier_folder(run.resume, folder), start)
+    warm_start_steps, imitation_steps = _steps_before(run, settings, batch, earlier_folder(run.resume, folder) if resumed else None)
     if resumed and resumed.input_counts is not None and resumed.input_counts.shape == recorder.counts.shape:
         recorder.counts += resumed.input_counts.numpy()
     options["recorder"] = recorder
@@ -108,13 +108,9 @@ def _steps_before(run: RunSettings, settings: Learner, batch: TrainingBatch, ear
     return steps, shown
 
 
-def _earlier_folder(run: RunSettings, folder: Path) -> Path:
-    return run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
-
-
 def _exported_ranges(run: RunSettings, folder: Path) -> Ranges:
     """Checkpoints of older releases have no input ranges, but the policy that their run exported may."""
-    earlier = _earlier_folder(run, folder)
+    earlier = earlier_folder(run.resume, folder)
     for card in sorted(earlier.glob(f"[!.]*/{CARD_FILE}")):
         if ranges := read_card(card.parent).get("observation", {}).get("ranges"):
             return dict(ranges)

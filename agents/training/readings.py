@@ -1,4 +1,4 @@
-"""Keeps the demand of a stored run. A run records what it has read; one without that record gets the reader of its release."""
+"""Keeps the demand of a stored run. One of an earlier release gets that reader, and a digest reveals any other change."""
 
 import hashlib
 import math
@@ -11,15 +11,13 @@ import numpy as np
 
 from wwwserve.agents.fingerprint import content_digests
 from wwwserve.agents.jobs import digest
-from wwwserve.conf import ConfigError, read_yaml, validate
+from wwwserve.conf import ConfigError, validate
 from wwwserve.conf.count_format import CountFormat
-from wwwserve.conf.stored_lengths import FORMER_READERS, INPUTS_FILE, DemandFile, demand_files, read_digests, stated
+from wwwserve.conf.stored_lengths import FORMER_READERS, DemandFile, demand_files, stated
+from wwwserve.conf.stored_run import READ, StoredRun
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import recorded, traces
-
-READ = ".read_with."
-"""In a run's record, it joins the key of a file and a digest of its bytes and settings."""
 
 
 def reading_digests(settings: dict[str, Any]) -> dict[str, str]:
@@ -39,11 +37,12 @@ def scenario_digests(key: str, name: str) -> dict[str, str]:
 
 def warn_of_former_readers(setting: str, name: str, run: Path) -> None:
     """Report the files of a further scenario that a stored run has read otherwise. No setting of the run can restore that."""
-    if not (run / "config.yaml").exists() or any(READ in key for key in read_digests(run)):
+    stored = StoredRun(run)
+    if not stored.exists or stored.stamps:
         return
-    settings, reader = {"env": asdict(scenario(name))}, _release_of(run)
+    settings, reader = {"env": asdict(scenario(name))}, stored.release
     for key, file in _own_files(settings).items():
-        if not file.reader and _reads_otherwise(settings, key, file, reader):
+        if not file.reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
             place = ".".join(filter(None, (file.format_key, file.reader_key)))
             way_out = f"to keep that, set {place}={reader} in {name}, and use resume={run}"
             warn_once(f"{setting}: the run in {run} has read other demand from {file.path} than this release does; {way_out}")
@@ -51,21 +50,19 @@ def warn_of_former_readers(setting: str, name: str, run: Path) -> None:
 
 def restore_readers(settings: Any, folder: Path) -> None:
     """Change plain settings in place, so that they read files as the run in `folder` has, or else the sweep that it joins."""
-    configs = [*folder.glob("config.yaml")]
-    if (folder.parent / "multirun.yaml").exists() and not configs:
-        configs = sorted(folder.parent.glob("*/config.yaml"))
+    runs = [StoredRun(folder)]
+    if not runs[0].exists:
+        runs = StoredRun.all_in(folder.parent) if (folder.parent / "multirun.yaml").exists() else []
     for key, file in _own_files(settings).items():
-        for config in () if file.reader else configs:
-            reader = _former_reader(key, file, config.parent)
+        for run in () if file.reader else runs:
+            reader = _former_reader(key, file, run)
             if reader == "0.10.0" and file.reader_key == "values":
-                warn_once(
-                    f"{file.path}: {config.parent} is older than 0.11.0, and may have read counters, gauges and gaps otherwise"
-                )
+                warn_once(f"{file.path}: {run.folder} is older than 0.11.0, and may have read counters, gauges and gaps otherwise")
                 break
-            if reader and (reader == "0.11.0" or file.reader_key == "format"):
+            if reader and _has_reader(file, reader):
                 if _reads_otherwise(settings, key, file, reader):
                     file.set_reader(reader)
-                    warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {config.parent} has read it")
+                    warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {run.folder} has read it")
                 break
 
 
@@ -90,24 +87,19 @@ def _replaced(settings: Any, path: list[str], value: object) -> Any:
     return replace(settings, **{name: _replaced(getattr(settings, name), rest, value)})
 
 
-def _former_reader(key: str, file: DemandFile, run: Path) -> str | None:
+def _has_reader(file: DemandFile, release: str) -> bool:
+    """Counts are read as in 0.12.0, and only the reader of 0.11.0 is kept beside that."""
+    return file.reader_key == "format" or release == "0.11.0"
+
+
+def _former_reader(key: str, file: DemandFile, run: StoredRun) -> str | None:
     """Name the earlier release by whose rules a run has read this file."""
-    stored, digests = read_yaml(run / "config.yaml"), read_digests(run)
-    former = demand_files(stored).get(key)
-    if not former or (Path(former.path).name != Path(file.path).name and digests.get(key) != _content(file)):
+    former = demand_files(run.settings).get(key)
+    if not former or (Path(former.path).name != Path(file.path).name and run.digests.get(key) != _content(file)):
         return None
-    if former.reader or any(name.startswith(key + READ) for name in digests):
+    if former.reader or run.stamps:
         return former.reader if former.reader in FORMER_READERS else None
-    return _release_of(run)
-
-
-def _release_of(run: Path) -> str:
-    """For a run without a record of its readings."""
-    if not (run / INPUTS_FILE).exists():
-        return "0.10.0"
-    # runs do not state their release, so look for the settings that 0.12.0 has added
-    texts = [config.read_text("utf-8") for config in (run / "config.yaml", *run.glob(".hydra/config.yaml"))]
-    return "0.12.0" if any(mark in text for mark in (" activation:", " format:", "learns_quote") for text in texts) else "0.11.0"
+    return run.release
 
 
 def _reads_otherwise(settings: Any, key: str, file: DemandFile, reader: str) -> bool:

@@ -6,7 +6,6 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-import yaml
 from hydra.core.config_store import ConfigStore
 
 from wwwserve.agents.policies.registry import folder_of, suffix_of
@@ -15,6 +14,7 @@ from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
 from wwwserve.conf.files import merge
 from wwwserve.conf.stored_lengths import as_stored_in
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.former_names import BEFORE
 from wwwserve.games import game_of
@@ -46,6 +46,11 @@ def run_folder_of(path: Path) -> Path:
     return path if path.is_dir() else path.parent
 
 
+def earlier_folder(resume: str | None, folder: Path) -> Path:
+    """Return the folder of the run that a start in `folder` continues, if it continues one."""
+    return run_folder_of(Path(resume)) if resume and resume != AUTO else folder
+
+
 def command_of(overrides: Sequence[str]) -> str:
     return shlex.join(["wwwserve", "train", *(override.lstrip("+") for override in overrides if key_of(override) != "resume")])
 
@@ -56,9 +61,10 @@ def default_command(settings: Mapping[str, Any]) -> str:
 
 def stored_command(folder: Path) -> str:
     """Return the command of a run that has no record of its legs."""
-    if (folder / ".hydra" / "overrides.yaml").exists():
-        return command_of(yaml.safe_load((folder / ".hydra" / "overrides.yaml").read_bytes()))
-    return default_command(_stored_settings(folder)) if (folder / "config.yaml").exists() else "wwwserve train UNKNOWN_SETTINGS"
+    run = StoredRun(folder)
+    if run.overrides is not None:
+        return command_of(run.overrides)
+    return default_command(_stored_settings(folder)) if run.exists else "wwwserve train UNKNOWN_SETTINGS"
 
 
 def with_stored_settings(
@@ -69,17 +75,18 @@ def with_stored_settings(
     `kind` is the dataclass of the run's settings. Those that `overrides` or `skip` name are not restored, nor those of a group
     for which `overrides` choose another file. Without `needs_files`, the caller supplies a group whose file is unknown.
     """
-    command_file = folder / ".hydra" / "overrides.yaml"
-    earlier = yaml.safe_load(command_file.read_text(encoding="utf-8")) if command_file.exists() else []
+    run = StoredRun(folder)
+    has_command = run.overrides is not None
+    earlier = run.overrides or []
     given = set(map(key_of, overrides))
     if _tracker_of([*earlier, *overrides]) != _tracker_of(earlier):
         earlier = [line for line in earlier if not key_of(line).startswith("tracking.")]
     lines = [*(line for line in earlier if key_of(line) not in given), *overrides]
-    if not (folder / "config.yaml").exists():
+    if not run.exists:
         return lines
     stored = _stored_settings(folder)
     former, chosen = _stored_choices(folder, stored) | _choices(earlier), _choices(lines)
-    if not command_file.exists():
+    if not has_command:
         for group in sorted(stored.keys() & {"env", "agents"} - former.keys() - chosen.keys()) if needs_files else ():
             rule = f"has no .hydra/overrides.yaml, and its {group}={stored[group].get('name')} is not in conf/{group}"
             raise ConfigError(f"resume: {folder} {rule}; add {group}=FILE.yaml with the file of that run")
@@ -87,10 +94,10 @@ def with_stored_settings(
             lines = [f"tracking={stored['tracking']['name']}", *lines]
     lines = [*(f"{group}={name}" for group, name in former.items() if group not in chosen), *lines]
     named = {"resume", "tracking", *skip, *map(key_of, lines)} - set(GROUPS)
-    if not command_file.exists() and "tracking" not in given:  # so that an offline run stays offline
+    if not has_command and "tracking" not in given:  # so that an offline run stays offline
         named.remove("tracking")
     for group, name in chosen.items():
-        is_named_again = group != "market" and not command_file.exists()  # the loop below compares the stored names
+        is_named_again = group != "market" and not has_command  # the loop below compares the stored names
         is_gone = name.lower().endswith(YAML) and not Path(name).exists() and former.get(group) in {name, _STORED}
         if is_gone or name == _STORED:
             derived = {"max_requests": None, "max_duels": None} if group == "env" else {}
@@ -124,7 +131,7 @@ def _with_differences(kind: type[Any], folder: Path, stored: Mapping[str, Any], 
 
 def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection[str] = ()) -> dict[str, Any]:
     """Return the stored values of the run in `folder` that differ in `settings`, by dotted key."""
-    stored = _stored_settings(folder) if (folder / "config.yaml").exists() else {}
+    stored = _stored_settings(folder)
     if any(WARM_START_COPY in Path(str(one.get("agents", {}).get("warm_start"))).name for one in (stored, settings)):
         skip = {*skip, "agents.warm_start"}
     return dict(_differences(stored, as_stored_in(folder, settings), {"resume", *skip}))
@@ -132,8 +139,13 @@ def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection
 
 def find_by_command(sweep: Path, overrides: Sequence[str]) -> Path | None:
     """Find the run of a sweep that had these overrides, even if a file has changed since."""
-    files = sorted(sweep.glob("*/.hydra/overrides.yaml"))
-    return next((file.parents[1] for file in files if set(yaml.safe_load(file.read_bytes())) == set(overrides)), None)
+    return next((folder for folder, stored in _commands_in(sweep) if set(stored) == set(overrides)), None)
+
+
+def _commands_in(sweep: Path) -> Iterator[tuple[Path, list[str]]]:
+    for folder in sorted(sweep.glob("*")):
+        if (overrides := StoredRun(folder).overrides) is not None:
+            yield folder, overrides
 
 
 def find_in_sweep(sweep: Path, settings: Mapping[str, Any], overrides: Sequence[str], fixed: Collection[str]) -> Path | None:
@@ -142,11 +154,10 @@ def find_in_sweep(sweep: Path, settings: Mapping[str, Any], overrides: Sequence[
         return same
     swept = {override for override in overrides if key_of(override) not in fixed}
     keys = set(map(key_of, swept))
-    for file in sorted(sweep.glob("*/.hydra/overrides.yaml")):
-        folder = file.parents[1]
-        stored = {override for override in yaml.safe_load(file.read_bytes()) if key_of(override) in keys}
+    for folder, command in _commands_in(sweep):
+        stored = {override for override in command if key_of(override) in keys}
         skip = NOT_LEARNED_FROM if stored == swept else ()  # otherwise it used the default of a key that is now swept
-        if stored <= swept and (folder / "config.yaml").exists() and not changed_settings(folder, settings, skip):
+        if stored <= swept and StoredRun(folder).exists and not changed_settings(folder, settings, skip):
             return folder
     return None
 
@@ -170,7 +181,7 @@ def check_changes(folder: Path, settings: Mapping[str, Any]) -> None:
 
 
 def _stored_settings(folder: Path) -> dict[str, Any]:
-    stored = read_yaml(folder / "config.yaml")
+    stored = StoredRun(folder).settings
     env = stored.get("env", {})
     for size, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
         if env.get(size) == env.get(slots):
@@ -188,9 +199,8 @@ def _choices(overrides: Sequence[str]) -> dict[str, str]:
 
 def _stored_choices(folder: Path, stored: Mapping[str, Any]) -> dict[str, str]:
     """Return the file of each group, as far as it is known; a run from Python has no record of Hydra's."""
-    record = folder / ".hydra" / "hydra.yaml"
-    if record.exists():
-        choices = read_yaml(record)["hydra"]["runtime"]["choices"]
+    if record := StoredRun(folder).hydra_record("hydra"):
+        choices = record["hydra"]["runtime"]["choices"]
         if choices.get("market") == "open" and not stored["market"].get("payment"):  # the default gave way to fixed prices
             choices["market"] = "elastic"
         return {group: choices[group] for group in GROUPS if group in choices}

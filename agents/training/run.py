@@ -19,7 +19,7 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.derived_defaults import with_yielded_defaults
-from wwwserve.agents.training.former_defaults import as_begun, is_of_earlier_release, with_former_defaults
+from wwwserve.agents.training.former_defaults import as_begun, with_former_defaults
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.readings import with_former_readers
 from wwwserve.agents.training.result import METRICS, Result
@@ -29,6 +29,7 @@ from wwwserve.agents.training.resume import (
     changed_settings,
     check_changes,
     default_command,
+    earlier_folder,
     refuse_changes,
     run_folder_of,
     stored_command,
@@ -38,9 +39,10 @@ from wwwserve.agents.training.run_state import RunState, auto_folder, back_up_ch
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Run, Tracker
 from wwwserve.agents.training.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
-from wwwserve.conf import ConfigError, read_yaml
+from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import as_stored_in
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import restore, without_unused
 
@@ -64,11 +66,11 @@ def train(
     check_fits(run)
     if folder is None:
         folder = _auto_folder(run) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
-    if run.resume == AUTO and (folder / "config.yaml").exists():
+    if run.resume == AUTO and StoredRun(folder).exists:
         run = as_begun(with_stored_lengths(run, folder), folder)
-    earlier = run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
-    if run.resume and (earlier / "config.yaml").exists():
-        run = with_yielded_defaults(run, read_yaml(earlier / "config.yaml"))
+    earlier = earlier_folder(run.resume, folder)
+    if run.resume and StoredRun(earlier).exists:
+        run = with_yielded_defaults(run, StoredRun(earlier).settings)
     with locked(folder):
         return train_in(run, folder, watch, command, {})
 
@@ -76,16 +78,16 @@ def train(
 def _auto_folder(run: RunConfig) -> Path:
     """Name the folder by the settings. An earlier release may have begun the run with fewer, or read its logs differently."""
     named = auto_folder(asdict(run))
-    for config in () if named.exists() else sorted(named.parent.glob("*/config.yaml")):
-        folder = config.parent
+    for earlier in () if named.exists() else StoredRun.all_in(named.parent):
+        folder = earlier.folder
         with suppress(ConfigError):  # of a damaged run
-            stored, former = read_yaml(config), keep_shipped_policy(run)
-            if is_of_earlier_release(stored) or folder != auto_folder(stored):  # a run stores today's keys when it continues
+            stored, former = earlier.settings, keep_shipped_policy(run)
+            if earlier.predates("0.12.0") or folder != auto_folder(stored):  # a run stores today's keys when it continues
                 former = with_former_defaults(former, folder)
-            if "size_estimator" not in stored.get("env", {}) or folder != auto_folder(stored):  # begun before 0.13.0
+            if earlier.predates("0.13.0") or folder != auto_folder(stored):
                 former = with_yielded_defaults(former, stored)
             today = as_stored_in(folder, asdict(with_stored_lengths(former, folder)))
-            if not (folder / ".hydra").exists() and without_unused(today) == without_unused(stored):
+            if earlier.is_from_python and without_unused(today) == without_unused(stored):
                 return folder
     return named
 
@@ -119,8 +121,8 @@ def train_in(
     from wwwserve.agents.training.stages import learn_export_evaluate
 
     run = keep_shipped_policy(run)
-    if run.resume or not (folder / "config.yaml").exists():  # a new run may join a sweep
-        run = with_former_readers(run, run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder)
+    if run.resume or not StoredRun(folder).exists:  # a new run may join a sweep
+        run = with_former_readers(run, earlier_folder(run.resume, folder))
     announce_test_days(run)
     resumed, state = _prepare_folder(run, folder)
     state.legs.append((resumed.steps if resumed else 0, command or default_command(asdict(run))))

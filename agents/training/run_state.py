@@ -3,22 +3,24 @@
 import json
 import shutil
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from itertools import pairwise
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
-from wwwserve.agents.atomic_io import write_whole
+import yaml
+
+from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.jobs import digest
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.conf.stored_lengths import INPUTS_FILE as INPUTS_FILE  # noqa: PLC0414 - programs import it from here
+from wwwserve.conf.stored_run import CONFIG_FILE, INPUTS_FILE, STAMP_FILE, STATE_FILE, StoredRun
 from wwwserve.conf.validation import warn_once
+from wwwserve.packages import version
 
 CHECKPOINT_FILE = "checkpoint.pt"
-STATE_FILE = ".state.json"
 SEE_CONFIG = "  # with the config below"
 """Ends the command of a run from Python, which names only its main settings."""
 
@@ -31,11 +33,7 @@ class RunState:
 
     @classmethod
     def read(cls, folder: Path) -> Self:
-        file = folder / STATE_FILE
-        try:
-            return cls(**json.loads(file.read_bytes())) if file.exists() else cls()
-        except (ValueError, TypeError) as error:
-            raise ConfigError(f"{file}: is damaged ({error}); delete it to continue from the checkpoint alone") from None
+        return StoredRun(folder).state(cls)
 
     def write(self, folder: Path) -> None:
         write_whole(folder / STATE_FILE, json.dumps(asdict(self)).encode())
@@ -51,6 +49,12 @@ class RunState:
             resume = f" resume={folder}/checkpoint_{end}.pt"
         last, comment, _ = self.legs[-1][1].partition(SEE_CONFIG)
         return earlier + last + resume + comment
+
+
+def store_settings(folder: Path, settings: Mapping[str, Any], earlier: Path | None) -> None:
+    """Write the settings of a start, and stamp them with this release. The run continues the one in `earlier`."""
+    write_whole(folder / CONFIG_FILE, yaml.safe_dump(settings, sort_keys=False).encode())
+    write_results(folder / STAMP_FILE, {"releases": [*(StoredRun(earlier).stamps if earlier else ()), version()]})
 
 
 def auto_folder(settings: object) -> Path:
@@ -71,7 +75,7 @@ def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
     if not files:
         return
     backup = new_folder(folder / "replaced")
-    for pattern in ("config.yaml", "metrics.csv", "evaluation.json", STATE_FILE, INPUTS_FILE, ".hydra/*.yaml"):
+    for pattern in (CONFIG_FILE, "metrics.csv", "evaluation.json", STATE_FILE, INPUTS_FILE, STAMP_FILE, ".hydra/*.yaml"):
         for file in folder.glob(pattern):
             write_whole(backup / file.relative_to(folder), file.read_bytes())
     for file in files:

@@ -5,8 +5,6 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-import yaml
-
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.policies.policy import load, load_trained
@@ -16,8 +14,9 @@ from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.outputs import play_verdict, publish, report, report_scores, score_quote
 from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe_of
 from wwwserve.agents.training.result import Result
-from wwwserve.agents.training.resume import AUTO, WARM_START_COPY
+from wwwserve.agents.training.resume import AUTO, WARM_START_COPY, earlier_folder
 from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.run_state import store_settings
 from wwwserve.agents.training.settings import Fixed, Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
 
@@ -60,7 +59,7 @@ class Start:
 def learn_export_evaluate(
     run: RunConfig, folder: Path, tracker: Tracker, resumed: "Checkpoint | None", command: str | None
 ) -> Result:
-    write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
+    store_settings(folder, asdict(run), earlier_folder(run.resume, folder) if run.resume else None)
     start, recipe = Start(run, folder, resumed, command), recipe_of(run)
     if isinstance(recipe, PolicyRecipe):
         return train_policy(recipe, start, tracker)

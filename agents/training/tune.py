@@ -19,7 +19,6 @@ from wwwserve.agents.jobs import digest, resumable
 from wwwserve.agents.training.former_defaults import (
     began_with_former_defaults,
     former_overrides,
-    is_of_earlier_release,
     undoing_overrides,
     without_new_defaults,
 )
@@ -28,10 +27,11 @@ from wwwserve.agents.training.resume import changed_settings, resume_path, with_
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.run_config import announce_market
 from wwwserve.agents.training.settings import Learner, ReserveLearner
-from wwwserve.conf import ConfigError, read_yaml
+from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
 from wwwserve.conf.stored_lengths import continuing
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.market.market_config import Range
 from wwwserve.packages import install_command
 
@@ -132,7 +132,7 @@ def _is_of_search(override: str) -> bool:
 
 
 def _first_trial(folder: Path) -> Path | None:
-    return min((file.parent for file in folder.glob("trial_*/config.yaml")), default=None)
+    return next((trial.folder for trial in StoredRun.all_in(folder, "trial_*")), None)
 
 
 def _folder_of(search: Search, known: Mapping[str, Any] | None = None) -> Path:
@@ -155,15 +155,16 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
     """Find the search that this command began in a release with fewer settings, or with another reader of logs."""
     search = configure(Search, overrides, "tune")
     if _folder_of(search).exists():
-        return None
+        first = _first_trial(_folder_of(search))
+        return first.parent if first and not StoredRun(first).stamps else None
     named = [key_of(override) for override in overrides if not _is_of_search(override)]
     others = sorted(study.parent for study in Path(search.folder).glob(f"{search.title}.*/{STUDY_FILE}"))
     read_otherwise = []
     for trial in filter(None, map(_first_trial, others)):
-        stored = read_yaml(trial / "config.yaml")
+        stored = StoredRun(trial).settings
         if any(OmegaConf.select(OmegaConf.create(stored), key, default=...) is ... for key in named):
             continue
-        defaults = [override for override in _former_defaults(stored) if key_of(override) not in named]
+        defaults = [override for override in _former_defaults(StoredRun(trial)) if key_of(override) not in named]
         with suppress(ConfigError):  # they may not suit this command
             former = configure(Search, [*defaults, *overrides], "tune") if defaults else search
             if _folder_of(former, stored) == trial.parent:
@@ -178,10 +179,11 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
     return None
 
 
-def _former_defaults(stored: Mapping[str, Any]) -> list[str]:
-    """Return the defaults of the release that stored these settings, where they differ from today's."""
+def _former_defaults(trial: StoredRun) -> list[str]:
+    """Return the defaults of the release that stored this trial, where they differ from today's."""
+    stored = trial.settings
     if "sweep_metric" in stored:  # since 0.6.0
-        return former_overrides(stored) if is_of_earlier_release(stored) else []
+        return former_overrides(stored) if trial.predates("0.12.0") else []
     market = stored["market"]
     if "elastic" not in market:  # up to 0.3.0
         return ["market=quotes" if "quote_peers" in market else "market=wwwserve"]
@@ -195,7 +197,7 @@ def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:
     trial = _first_trial(folder)
     if trial is None:
         return list(overrides)
-    search, stored = configure(Search, overrides, "tune"), read_yaml(trial / "config.yaml")
+    search, stored = configure(Search, overrides, "tune"), StoredRun(trial).settings
     metric = stored.get("sweep_metric", "slo_attainment")  # the only one up to 0.5.0
     if search.sweep_metric not in {None, metric}:
         raise ConfigError(f"command line: sweep_metric cannot change in {folder}, got {search.sweep_metric}; start a new search")

@@ -170,7 +170,7 @@ def test_a_sweep_has_former_defaults_only_if_its_command_did_not_set_them(cooper
     (tmp_path / ".hydra/config.yaml").write_text(yaml.safe_dump(stored | {"quote_search": {"share": share}}))
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(stored))
     assert began_with_former_defaults([tmp_path]) == is_former
-    del stored["agents"]["activation"]
+    del stored["agents"]["activation"], stored["env"]
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(stored))
     assert began_with_former_defaults([tmp_path])
 

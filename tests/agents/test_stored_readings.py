@@ -2,21 +2,27 @@
 
 import json
 import os
+import re
 import sys
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
+from uuid import UUID
 
 import pytest
 import yaml
 
-from wwwserve.agents.training import cli, stages, tune
+from wwwserve.agents.training import cli, run_state, stages, tune
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand import recorded, trace_lengths, traces
 from wwwserve.former_names import without_unused
+from wwwserve.packages import version
 
 pytestmark = pytest.mark.e2e
 
@@ -29,15 +35,15 @@ def runs(tmp_path, monkeypatch):
     """Replace training by storing the settings, and list the runs."""
     started = []
 
-    def store_settings(run, folder, *_):
+    def store(run, folder, *_):
         started.append(run)
-        (folder / "config.yaml").write_text(yaml.safe_dump(asdict(run)))
+        run_state.store_settings(folder, asdict(run), folder)
         return SimpleNamespace(score=0.0)
 
     warn_once.cache_clear()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", ["train.py"])
-    monkeypatch.setattr(stages, "learn_export_evaluate", store_settings)
+    monkeypatch.setattr(stages, "learn_export_evaluate", store)
     Path("log.csv").write_text(LOG)
     os.utime("log.csv", (0, 0))
     return started
@@ -107,7 +113,7 @@ def test_only_changed_bytes_are_reported_as_a_change_after_any_number_of_starts(
 def test_a_run_of_0_10_0_keeps_reading_its_trace_as_plain(runs):
     line = "env=trace-azure env.providers.0.demand.trace=log.csv tracking=none agents=paper resume=auto hydra.run.dir=job".split()
     cli.main(line)
-    Path("job/.inputs.json").unlink()
+    store_as("0.10.0", Path("job"))
     for seeds in 3, 4:
         cli.main([*line, f"eval_seeds={seeds}"])
     assert (
@@ -122,13 +128,19 @@ PROMPTS = {"0.10.0": [20, 20], "0.11.0": [1000], "0.12.0": [20, 20], "today": [1
 
 def store_as(release, folder):
     """Leave in a run what that release has stored."""
-    record = folder / ".inputs.json"
-    if release != "today":
+    if release == "today":
+        return
+    record, config = folder / ".inputs.json", folder / "config.yaml"
+    (folder / ".releases.json").unlink()
+    if release != "0.13.0":
+        config.write_text(re.sub(r" *size_estimator: .*\n", "", config.read_text()))
         record.write_text(json.dumps({key: value for key, value in read_yaml(record).items() if "read_with" not in key}))
     if release == "0.10.0":
         record.unlink()
-    if release == "0.11.0":
+    if release in {"0.10.0", "0.11.0"}:
+        config.write_text(re.sub(r" +format: null\n", "", config.read_text()))
         (folder / ".hydra/config.yaml").unlink(missing_ok=True)
+    assert StoredRun(folder).release == release
 
 
 def played(run):
@@ -167,6 +179,51 @@ def test_a_run_that_joins_a_sweep_plays_its_requests(runs):
     store_as("0.12.0", next(Path("sweep").glob("0_*")))
     cli.main([*line, "seed=0,1"])
     assert [*map(played, runs[1:])] == [PROMPTS["0.12.0"]]
+
+
+ATTEMPTS = "arrival_s,prompt_tokens,output_tokens,request_id,attempt\n" + "".join(
+    f"{2 * number + attempt},100,{10 * attempt},{UUID(int=number)},{attempt}\n" for number in range(12) for attempt in (1, 2)
+)
+
+
+@pytest.mark.parametrize(("release", "requests"), [("0.13.0", 12), ("today", 24)])
+def test_only_a_run_of_0_13_0_merges_attempts(runs, release, requests):
+    Path("log.csv").write_text(ATTEMPTS)
+    line = [*TRACE_LINE, "hydra.run.dir=job"]
+    with reader_of(release):
+        cli.main(line)
+    store_as(release, Path("job"))
+    for seeds in 3, 4:
+        cli.main([*line, f"eval_seeds={seeds}"])
+    assert [len(played(run)) for run in runs[1:]] == [requests] * 2
+    assert StoredRun(Path("job")).stamps == [version()] * (3 if release == "today" else 2)
+
+
+def test_a_search_of_0_13_0_keeps_merging_attempts(runs):
+    pytest.importorskip("optuna")
+    Path("log.csv").write_text(ATTEMPTS)
+    line = [*TRACE_LINE[:3], "agents=ppo", "space={agents.gamma:{low:0.9,high:0.99}}"]
+    with reader_of("0.13.0"):
+        tune.main([*line, "trials=1"])
+    [folder] = Path("runs/tune").iterdir()
+    store_as("0.13.0", folder / "trial_000")
+    for trials in 2, 3:
+        tune.main([*line, f"trials={trials}"])
+    assert [len(played(run)) for run in runs[1:]] == [12, 12]
+
+
+@contextmanager
+def reader_of(release):
+    read = traces.played_rows
+    stated = traces.TraceFormat(format=None if release == "today" else release)
+    with patch.object(traces, "played_rows", lambda *args: read(*args[:4], stated)):
+        yield
+
+
+def test_a_damaged_stamp_is_refused_with_a_way_out():
+    Path(".releases.json").write_text('{"releases": 14}')
+    with pytest.raises(ConfigError, match="releases.json: is damaged .*got 14.*replace its content"):
+        StoredRun(Path()).predates("0.13.0")
 
 
 def test_a_run_of_0_11_0_keeps_its_steady_counter(runs):

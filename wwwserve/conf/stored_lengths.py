@@ -10,11 +10,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from wwwserve.conf.files import read_yaml, stored_scenario
+from wwwserve.conf.stored_run import UNSTAMPED_RELEASES, StoredRun
 from wwwserve.conf.validation import ConfigError, warn_once
 
-INPUTS_FILE = ".inputs.json"
-"""The digests of a run's files. Runs up to 0.10.0 lack it, and in those of 0.11.0 it lacks the logs of lengths."""
-FORMER_READERS = ("0.10.0", "0.11.0", "0.12.0")
+FORMER_READERS = UNSTAMPED_RELEASES
 """As the format of a file of demand, each selects the rules of that release."""
 _PLAIN = {"format": "plain"}
 _CONTINUED = ContextVar[tuple[Path | None, Path | None]]("continued", default=(None, None))
@@ -68,14 +67,6 @@ def continuing(run: Path | None, search: Path | None = None) -> Iterator[None]:
         _CONTINUED.reset(token)
 
 
-def read_digests(folder: Path) -> dict[str, str]:
-    file = folder / INPUTS_FILE
-    try:
-        return dict(json.loads(file.read_bytes())) if file.exists() else {}
-    except (ValueError, TypeError) as error:
-        raise ConfigError(f"{file}: is damaged ({error}); replace its content by {{}} to continue without this check") from None
-
-
 def log_record(lengths: Any) -> dict[str, str]:
     """Identify the bytes of the log that the setting `lengths` names, and its stated format. Without such a file, return {}."""
     log = _log_of(lengths)
@@ -87,7 +78,7 @@ def log_record(lengths: Any) -> dict[str, str]:
 
 def is_newer(lengths: Any, run: Path) -> bool:
     """Whether the log of the setting `lengths` was written after the settings of a run."""
-    return Path(_log_of(lengths)).expanduser().stat().st_mtime >= (run / "config.yaml").stat().st_mtime
+    return StoredRun(run).is_older_than(Path(_log_of(lengths)).expanduser())
 
 
 def restore_lengths(settings: Any, resumed: Path | None, log_has_changed: Callable[[Any, Any], bool]) -> None:
@@ -97,17 +88,17 @@ def restore_lengths(settings: Any, resumed: Path | None, log_has_changed: Callab
     """
     continued, search = _CONTINUED.get()
     resumed = continued or resumed
-    if resumed and (resumed / "config.yaml").is_file():
-        _restore_plain_traces(settings, resumed)
+    if resumed and StoredRun(resumed).exists:
+        _restore_plain_traces(settings, StoredRun(resumed))
     workloads = _entry(settings, "env", "workloads")
     for name, workload in workloads.items() if isinstance(workloads, dict) else ():
         given = _entry(workload, "lengths")
         log = _log_of(given)
         key = f"env.workloads.{name}.lengths"
-        for file in filter(os.path.isfile, _stores(settings, resumed, log)) if log else ():
-            lengths = _entry(stored_scenario(read_yaml(file)), "workloads", name, "lengths")
+        for file, content in _stores(settings, resumed, log) if log else ():
+            lengths = _entry(stored_scenario(content), "workloads", name, "lengths")
             digest = log_record(given).get("log")
-            recorded = digest and read_digests(search or file.parent).get(f"{key}.log")
+            recorded = digest and StoredRun(search or file.parent).digests.get(f"{key}.log")
             is_same = bool(recorded) and recorded == digest
             if not _entry(lengths, "stored") or not (is_same or _entry(lengths, "stored", "name") == Path(log).name):
                 continue
@@ -124,26 +115,26 @@ def restore_lengths(settings: Any, resumed: Path | None, log_has_changed: Callab
             break
 
 
-def _restore_plain_traces(settings: Any, run: Path) -> None:
+def _restore_plain_traces(settings: Any, run: StoredRun) -> None:
     """Up to 0.10.0, every trace was read as plain. Such a run keeps that format, and stores it when it continues."""
-    stored = _demands({"env": stored_scenario(read_yaml(run / "config.yaml"))})
+    stored = _demands({"env": stored_scenario(run.settings)})
     for demand, former in zip(_demands(settings), stored, strict=False):
         trace, form = _entry(demand, "trace"), _entry(demand, "trace_format") or {}
-        was_plain = _entry(former, "trace_format", "format") == "plain" or not (run / INPUTS_FILE).exists()
+        was_plain = _entry(former, "trace_format", "format") == "plain" or run.predates("0.11.0")
         is_same_file = isinstance(trace, str) and _exists(trace) and Path(trace).name == Path(_entry(former, "trace") or "").name
         if was_plain and is_same_file and isinstance(form, dict) and not form.get("format"):
-            warn_once(f"{trace}: continuing with trace_format.format=plain, as the run in {run} has read it")
+            warn_once(f"{trace}: continuing with trace_format.format=plain, as the run in {run.folder} has read it")
             demand["trace_format"] = form | _PLAIN
 
 
 def as_stored_in(run: Path, settings: Any) -> Any:
     """Copy settings as plain values, without the format that a run of an earlier release gets when it continues."""
     settings = json.loads(json.dumps(settings, default=str))
-    for demand in () if (run / INPUTS_FILE).exists() else _demands(settings):
+    for demand in _demands(settings) if StoredRun(run).predates("0.11.0") else ():
         if stated(_entry(demand, "trace_format") or {}) == _PLAIN:
             demand["trace_format"] = None
     files = demand_files(settings)
-    stored = demand_files(read_yaml(run / "config.yaml")) if files and (run / "config.yaml").exists() else {}
+    stored = demand_files(StoredRun(run).settings) if files else {}
     for key in files.keys() & stored.keys():
         file, former = files[key], stored[key]
         if any((file.reader, former.reader) in ((None, reader), (reader, None)) for reader in FORMER_READERS):
@@ -167,14 +158,15 @@ def _log_of(lengths: Any) -> str:
     return str(log) if isinstance(log, str | Path) else ""
 
 
-def _stores(settings: dict[str, Any], resumed: Path | None, log: str) -> Iterator[Path]:
-    if resumed:
-        yield resumed.absolute() / "config.yaml"
+def _stores(settings: dict[str, Any], resumed: Path | None, log: str) -> Iterator[tuple[Path, dict[str, Any]]]:
+    """Yield the files that may hold the lengths of a log, each with its content."""
+    if resumed and (run := StoredRun(resumed.absolute())).exists:
+        yield run.config_file, run.settings
     if not _exists(log):
         policies = settings.get("policies") or _entry(settings, "agents", "warm_start") or []
         for policy in policies if isinstance(policies, list) else [policies]:
-            yield Path(str(policy), "card.yaml")
-            yield Path(str(policy).removesuffix("+formula"), "card.yaml")
+            cards = Path(str(policy), "card.yaml"), Path(str(policy).removesuffix("+formula"), "card.yaml")
+            yield from ((card, read_yaml(card)) for card in cards if _exists(str(card)))
 
 
 def _exists(log: str) -> bool:

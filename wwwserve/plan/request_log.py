@@ -345,7 +345,8 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
     if is_linked:
         requests["session"], requests["shared_tokens"] = trace_sessions.link(path, log.turns, None, form.block_tokens)[0].T
     is_export = request_rows.rules & (Rule.OVERLAPS | Rule.STREAMS)
-    if (is_export or request_rows.has_unique_ids) and sum(map(len, log.identities)) == len(requests) > 0:
+    has_one_row_per_id = request_rows.has_unique_ids and not request_rows.has_attempts
+    if (is_export or has_one_row_per_id) and sum(map(len, log.identities)) == len(requests) > 0:
         identities = np.concatenate(log.identities)
         if not is_export:  # the tokens must agree, too
             identities ^= (requests["prompt_tokens"].astype(np.int64) << 32) + requests["output_tokens"].astype(np.int64)

@@ -3,7 +3,8 @@
 import itertools
 import re
 from collections import Counter, OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from operator import itemgetter
 from typing import NamedTuple
 
 import numpy as np
@@ -16,13 +17,16 @@ Row = tuple[int, list[str]]
 """Number of a row in its file, and its cells."""
 RELEVANT = (
     r"(?!.*ids$).*(token|usage|cache|request|count|calls|invocations|model|provider|operation|type|kind|id$|ingat$|spend).*"
-    r"|name|object|starttime\w*"
+    r"|name|object|starttime\w*|.*(attempt|retr|status|choice$).*"
 )
-"""Matches the letters of every column that a rule or a signature may read."""
+"""Matches the letters of every column that a rule or a signature may read, and of those that tell attempts apart."""
 _WINDOW = 2048
 """Rows that show a log's conventions, and that are held back in case a later row replaces one."""
 _MAX_REMEMBERED = 200_000
 _MIN_STREAM_RISES = 10
+_MIN_STREAMED_SHARE = 0.75
+_MIN_RISES_PER_STREAM = 3
+"""Where fewer ids repeat, and each with fewer rises, the rows may be attempts that broke off."""
 _MIN_SUMS = 7
 """In fewer rows, tokens may grow with another column by chance."""
 _REQUEST_COUNTS = (
@@ -39,6 +43,9 @@ _RUNNING_TOTAL = r".*totaltokenusagetotaltokens"
 _RESPONSE_IDS = r"(message|.*response|completion)id"
 _UNIQUE_ID = re.compile(r"[\da-f]{8}(-[\da-f]{4}){3}|(?=[a-z]*\d)(?=\d*[a-z])[\da-z]{16}", re.IGNORECASE)
 """A UUID, or a similar random text."""
+_ROW_NUMBERS = r"|unnamed\w*|(row|line)(no|num|number)?"
+_CHUNK_COLUMNS = r"type|.*(token|usage|cost|chunk|seq|finish|stop|done|final|event|delta|text|content|choices|elapsed|time).*"
+"""These differ between the chunks of one answer."""
 _SESSION_PROMPTS = r"messageusageinputtokens|tokensinput|.*lasttokenusageinputtokens"
 """Of Claude Code, Gemini's CLI and Codex."""
 _UNREAD_UP_TO_0_12 = {"tokenscached", "tokensreasoning", "tokenstool"}
@@ -55,6 +62,8 @@ class _Seen(NamedTuple):
     time: str
     output: str
     cells: int  # their hash
+    copy: int = 0  # the hash of those that an overlapping export repeats
+    stream: int = 0  # the hash of those that the chunks of a stream share
 
 
 class RequestRows:
@@ -80,6 +89,8 @@ class RequestRows:
         self._time = found.get("arrival_s")
         self._prompt = found["prompt_tokens"]
         self._output = found["output_tokens"]
+        self._merges_attempts = stated == "0.13.0"  # otherwise, that release read as today
+        stated = None if self._merges_attempts else stated
         self._stated = next((name for name in FORMATS if name == stated), None)
         self._release = None if self._stated else stated
         self._infers = stated is None  # whether the rows alone can make a rule apply
@@ -88,6 +99,7 @@ class RequestRows:
         self._notes = Counter[str]()
         self.rules = Rule(0)
         self.has_unique_ids = False
+        self.has_attempts = False  # whether rows with one id differ in another column than time and answer
         self.sizes: dict[int, int] = {}  # requests, by the number of their row
 
     def notes(self) -> list[str]:
@@ -202,19 +214,22 @@ class RequestRows:
             yield from rows
             return
         finding = f"are parent spans according to {self._header[parent]}"
-        children: dict[str, tuple[int, int]] = {}  # their prompt tokens and their number, by parent
+        children: dict[str, tuple[int, int, int]] = {}  # their prompt tokens, output tokens and number, by parent
         held: list[Row] = []
         while (block := list(itertools.islice(rows, _WINDOW))) or held:
             if len(children) > _MAX_REMEMBERED:
                 children = dict(list(children.items())[-2 * _WINDOW :])
             for _, row in block:
                 if identifier(row[parent]) and row[parent] != row[span]:
-                    tokens, calls = children.get(row[parent], (0, 0))
-                    children[row[parent]] = tokens + (whole_number(row[self._prompt]) or 0), calls + 1
+                    prompts, outputs, calls = children.get(row[parent], (0, 0, 0))
+                    prompts += whole_number(row[self._prompt]) or 0
+                    outputs += whole_number(row[self._output]) or 0
+                    children[row[parent]] = prompts, outputs, calls + 1
             for number, row in held:
-                tokens, calls = children.get(row[span], (0, 0))
-                is_parent = row[span] in children and whole_number(row[self._prompt]) in {0, tokens}
-                applies = Rule.SPANS in self.rules or (self._infers and calls > 1)  # a single child may be a retry
+                prompts, outputs, calls = children.get(row[span], (0, 0, 0))
+                is_parent = row[span] in children and whole_number(row[self._prompt]) in {0, prompts}
+                is_sum = calls > 1 and (self._merges_attempts or (whole_number(row[self._output]) or 0) in {0, outputs})
+                applies = Rule.SPANS in self.rules or (self._infers and is_sum)  # a single child may be a retry
                 if not (is_parent and self._note(finding, "are left out", "spans", applies=applies)):
                     yield number, row
             held = block
@@ -250,25 +265,41 @@ class RequestRows:
         return column if len(ids) > max(1.0, 0.9 * len(prompts)) else None
 
     def _has_streams(self, id_column: int) -> bool:
-        """Whether the output tokens of a repeated id only ever rise, which those of retries do not."""
+        """Whether the output tokens of a repeated id only ever rise, and more often than those of attempts do."""
         latest: dict[str, int] = {}
-        changes = []
+        rises = Counter[str]()
         for row in self._sample:
-            if identifier(row[id_column]):
+            if identifier(request := row[id_column]):
                 tokens = whole_number(row[self._output]) or 0
-                changes.append(tokens - (latest.get(row[id_column]) or tokens))
-                latest[row[id_column]] = tokens
-        return sum(change > 0 for change in changes) >= _MIN_STREAM_RISES and min(changes) >= 0
+                if tokens < latest.get(request, 0):
+                    return False
+                if tokens > (latest.get(request) or tokens):
+                    rises[request] += 1
+                latest[request] = tokens
+        is_clear = len(rises) >= _MIN_STREAMED_SHARE * len(latest) or rises.total() >= _MIN_RISES_PER_STREAM * len(rises)
+        return rises.total() >= _MIN_STREAM_RISES and (is_clear or self._merges_attempts or self._release == "0.11.0")
+
+    def _is_response_id(self, column: int) -> bool:
+        return bool(re.fullmatch(f"{_RESPONSE_IDS}|{_RUNNING_TOTAL}", letters(self._header[column])))
 
     def _names_responses(self, column: int) -> bool:
-        """Whether all rows with one id and prompt are one response, whatever their times."""
-        name = letters(self._header[column])
-        is_named = bool(re.fullmatch(f"{_RESPONSE_IDS}|{_RUNNING_TOTAL}", name))
+        """Whether the format makes all rows with one id and prompt one response, whatever their other cells."""
         if self._release == "0.11.0":
-            return is_named or self._has_streams(column)
-        if Rule.STREAMS in self.rules and (self._stated or is_named):
-            return True
-        return self.has_unique_ids and ((is_named and name != "messageid") or self._has_streams(column))
+            return self._is_response_id(column) or self._has_streams(column)
+        return Rule.STREAMS in self.rules and bool(self._stated or self._is_response_id(column))
+
+    def _suggests_responses(self, column: int) -> bool:
+        """As `_names_responses`, but judged by the rows. A column may still tell them apart."""
+        is_named = self._is_response_id(column) and letters(self._header[column]) != "messageid"
+        return self.has_unique_ids and (is_named or self._has_streams(column))
+
+    def _hash_without(self, *patterns: str) -> Callable[[list[str]], int]:
+        """Return a function that hashes a row without its time, its answer and the columns of these patterns."""
+        if self._merges_attempts or not self.has_unique_ids:
+            return lambda _: 0
+        ignored = {self._time, self._output, *columns_like(self._header, *patterns)}
+        cells = itemgetter(self._prompt, *(index for index in range(len(self._header)) if index not in ignored))
+        return lambda row: hash(cells(row))
 
     def _is_same_request(self, request: str, first: _Seen, previous: _Seen, row: _Seen) -> bool:
         """Judge a row that has the id `request` and the prompt of the row `first`."""
@@ -279,10 +310,10 @@ class RequestRows:
         if Rule.STREAMS in self.rules and (RESPONSE_ID.match(request) or is_next_block):
             return True
         is_copy = is_same_moment and (row.time, row.output) == (first.time, first.output)
-        return is_copy and (self.has_unique_ids or bool(self.rules & (Rule.OVERLAPS | Rule.STREAMS)))
+        return is_copy and ((self.has_unique_ids and row.copy == first.copy) or bool(self.rules & (Rule.OVERLAPS | Rule.STREAMS)))
 
     def _without_repeats(self, rows: Iterator[Row]) -> Iterator[Row]:
-        """Merge the chunks of a stream and the rows of overlapping exports. A retry has a new time and a new response id."""
+        """Merge the chunks of a stream and the rows of overlapping exports. A retry differs in its time or another cell."""
         total = self._column(_RUNNING_TOTAL)
         column = self._id_column() if total is None else total
         if column is None:
@@ -292,6 +323,9 @@ class RequestRows:
         ids = [row[column] for row in self._sample if identifier(row[column])]
         self.has_unique_ids = self._infers and sum(bool(_UNIQUE_ID.search(name[:200])) for name in ids) > 0.9 * len(ids)
         names_responses = self._names_responses(column)
+        suggests_responses = self._suggests_responses(column)
+        copy_hash = self._hash_without(_ROW_NUMBERS)
+        stream_hash = self._hash_without(_ROW_NUMBERS, _CHUNK_COLUMNS)
         held = OrderedDict[int, list[str]]()
         seen: dict[tuple[str, str], _Seen] = {}  # recent requests, by id and prompt tokens
         previous = _Seen(0, "", "", 0)
@@ -299,18 +333,21 @@ class RequestRows:
         for number, row in rows:
             request, output = row[column], row[self._output]
             key = request, row[self._prompt]
-            current = _Seen(number, "" if self._time is None else row[self._time], output, hash(tuple(row)))
+            time = "" if self._time is None else row[self._time]
+            current = _Seen(number, time, output, hash(tuple(row)), copy_hash(row), stream_hash(row))
             if key in seen and identifier(request):
                 first = seen[key]
                 starts_over = is_after_repeat or current.time != previous.time  # equal neighbours may be a batch
                 is_overlap = self._infers and starts_over and bool(current.time) and current.cells == first.cells
-                applies = names_responses or is_overlap or self._is_same_request(request, first, previous, current)
+                is_chunk = names_responses or (suggests_responses and current.stream == first.stream)
+                applies = is_chunk or is_overlap or self._is_same_request(request, first, previous, current)
                 if self._note(finding, "are merged with it", "openai", applies=applies):
                     kept = held.get(first.number)
                     if kept and (whole_number(output) or 0) > (whole_number(kept[self._output]) or 0):
                         kept[self._output] = output
                     is_after_repeat = True
                     continue
+                self.has_attempts |= current.copy != first.copy
             if len(seen) > _MAX_REMEMBERED:
                 seen = dict(list(seen.items())[-_WINDOW:])
             seen[key] = previous = current

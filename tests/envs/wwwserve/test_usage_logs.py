@@ -4,6 +4,7 @@ import csv
 import json
 import random
 import re
+import uuid
 from pathlib import Path
 
 import numpy as np
@@ -267,3 +268,43 @@ def test_a_usage_export_counts_each_request_once_as_recorded_demand(tmp_path, re
     rows = [{"start_time": 1_770_000_000 + 60 * i, "model": model} | requests | TOKENS | CACHE for i in range(9) for model in "ab"]
     write(tmp_path / "usage.csv", rows)
     assert np.all(read_counts(tmp_path / "usage.csv").counts.sum(axis=1) == 20)
+
+
+def repeated_ids(repeats, rows_of, column="request_id"):
+    """Return the records of 48 requests, of which the first `repeats` have the rows that `rows_of` gives for a time."""
+    records = []
+    for number in range(48):
+        first = {"arrival_s": number, "prompt_tokens": 100 + number, "output_tokens": 40, column: str(uuid.UUID(int=number))}
+        records += [first | change for change in (rows_of(number) if number < repeats else [{}])]
+    return records
+
+
+def attempts(at, **columns):
+    return [{"output_tokens": 20} | columns, {"arrival_s": at + 20}]
+
+
+REPEATED_IDS = {
+    "some retries": (repeated_ids(12, attempts), 60),
+    "retries with a status": (repeated_ids(48, lambda at: attempts(at, status=502)), 96),
+    "retries under a response's id": (repeated_ids(5, lambda at: attempts(at, attempt=1), "response_id"), 53),
+    "hedged on two replicas": (repeated_ids(12, lambda _: [{"replica": "a"}, {"replica": "b"}]), 60),
+    "copies with row numbers": (repeated_ids(12, lambda at: [{"row": at}, {"row": 100 + at}]), 48),
+    "chunks with their numbers": (repeated_ids(48, lambda at: attempts(at, chunk=0)), 48),
+    "a few long streams": (repeated_ids(5, lambda at: [{"arrival_s": at + n, "output_tokens": n} for n in range(1, 6)]), 48),
+}
+
+
+@pytest.mark.parametrize("name", REPEATED_IDS)
+def test_rows_with_one_id_stay_apart_if_the_file_tells_them_apart(tmp_path, name):
+    records, requests = REPEATED_IDS[name]
+    path = tmp_path / "log.jsonl"
+    path.write_text("\n".join(map(json.dumps, records)))
+    assert len(traces.load(path)) == requests
+    assert trace_lengths.summarize(path, None, None)[1] == requests
+    assert len(request_log.read(str(path), None, traces.TraceFormat()).requests) == requests
+
+
+def test_a_parent_with_an_answer_of_its_own_is_a_request(tmp_path):
+    path = tmp_path / "log.csv"
+    path.write_text("arrival_s,prompt_tokens,output_tokens,span_id,parent_id\n1,600,9,a,\n2,300,50,b,a\n3,300,50,c,a\n")
+    assert len(traces.load(path)) == 3
