@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.policies.interface import warn_without_market
 from wwwserve.agents.policies.price_head import with_assumed_prices
 from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash, within_mask
 from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE_LEVELS
@@ -33,6 +34,7 @@ class Autoscaler:
 
     target: float  # utilisation; NAME:TARGET sets it
     observation_version = 3
+    lacks_market = False  # it has a quote function, and has not been installed
     _model = 0  # whose engines `runs` sees
 
     def attach(self, market: "BatchedMarket") -> None:
@@ -43,6 +45,7 @@ class Autoscaler:
         self._history: dict[tuple[str, int], deque[Array]] = {}
 
     def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
+        warn_without_market(self)
         runs = self.wanted_engines(observation)
         self._now_s += self._interval_s
         levels = self.routing(observation)

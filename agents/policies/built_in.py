@@ -105,6 +105,7 @@ class UniformPolicy(Sampling):
     """Samples each head uniformly from its allowed levels."""
 
     observation_version = 3
+    lacks_market = False  # it has a quote function, and has not been installed
     _skipped_networks = 0
 
     def __init__(self, seed: int) -> None:
@@ -118,6 +119,7 @@ class UniformPolicy(Sampling):
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; drawn at random."""
+        warn_without_market(self)
         allowed = allowed_levels(mask, len(observation), head_count(observation))
         self.state += 1
         skipped = self._skipped_networks * len(allowed)

@@ -6,6 +6,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.policies.interface import warn_without_market
 from wwwserve.agents.policies.rules import unsquash, within_mask
 from wwwserve.market.observation import AT, FLEET_ROUTING, FLEET_VERSION
 from wwwserve.market.power import RELEASE, START
@@ -28,11 +29,13 @@ class FloorOnly:
     """Releases whatever it may, so that only the node's floor and limits keep engines running."""
 
     observation_version = FLEET_VERSION
+    lacks_market = False  # it has a quote function, and has not been installed
 
     def reset(self, decision_interval_s: float) -> None:
         """See Policy.reset; there is no state."""
 
     def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
+        warn_without_market(self)
         return switch(self.runs(observation), mask)
 
     def runs(self, observation: Array) -> Array:

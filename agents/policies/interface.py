@@ -2,8 +2,7 @@
 
 import copy
 import warnings
-from collections.abc import Callable, Sequence
-from functools import wraps
+from collections.abc import Sequence
 from typing import Any, Protocol, Self
 
 import numpy as np
@@ -72,24 +71,13 @@ class NeedsMarket(Protocol):
 def warn_without_market(policy: NeedsMarket) -> None:
     """Warn once that a policy plays without its quotes."""
     if policy.lacks_market:
-        vars(policy)["lacks_market"] = False  # a user's class may be frozen
+        policy.lacks_market = False
         name = getattr(policy, "name", type(policy).__name__)
         warnings.warn(
             f"{name}: in a market with quotes, act() alone scores less than in evaluate, since the policy also decides "
             "how providers quote; call install(env) of the loaded policy before env.reset(), or use wwwserve.play(policy, env)",
             stacklevel=3,
         )
-
-
-def with_warning(act: Callable[..., Actions]) -> Callable[..., Actions]:
-    """Wrap, once, the `act` of a class that knows nothing of quotes. Only instances that lack their market warn."""
-
-    def warn_and_act(policy: Any, /, *args: Any, **kwargs: Any) -> Actions:
-        if getattr(policy, "lacks_market", False):
-            warn_without_market(policy)
-        return act(policy, *args, **kwargs)
-
-    return act if act.__code__ is warn_and_act.__code__ else wraps(act)(warn_and_act)
 
 
 def head_count(observation: np.ndarray) -> int:

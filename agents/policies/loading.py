@@ -91,8 +91,7 @@ def _with_named_quote(text: str, seed: int) -> LoadedPolicy:
     base = load(levels, seed=seed) if quote else LoadedPolicy(text, "policy", "market", ConstantPolicy(text, _NEUTRAL))
     if not inspect.isfunction(function) or isinstance(base.policy, MarketRules):
         raise PolicyError(f"policies: {text} must be a policy that sets levels and a function, such as specialist+mine:quote")
-    base.expect_market(expects=True)
-    return replace(base, name=text, quote=QuoteFunction(function=function))
+    return base.with_quote(text, QuoteFunction(function=function))
 
 
 def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:

@@ -1,7 +1,6 @@
 """Assigns policies to a market's providers: one for all, one for each, or a default with overrides."""
 
 import copy
-import inspect
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,7 +13,7 @@ from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, 
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
-from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, with_warning
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, warn_without_market
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
 from wwwserve.conf.validation import warn_once
@@ -24,6 +23,17 @@ from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.envs.batch import BatchedMarket
+
+_GIVE_ACCESS_TO_ACT = frozenset({"policy", "player", "player_for", "player_in"})
+_OWN_CALLERS = frozenset({"wwwserve", "live_bridge", "dataclasses"})
+
+
+@dataclass
+class QuoteWarning:
+    """Holds `lacks_market` for an object of a user's class, which is never changed."""
+
+    name: str
+    lacks_market: bool = True
 
 
 @dataclass(frozen=True)
@@ -36,6 +46,18 @@ class LoadedPolicy:
     policy: Policy
     overrides: "Mapping[int, LoadedPolicy]" = field(default_factory=dict)  # provider -> its own policy; see mix_policies
     quote: QuoteFunction = field(default_factory=QuoteFunction)  # used in markets with quotes
+    _warning: QuoteWarning | None = field(default=None, kw_only=True, repr=False, compare=False)
+
+    if not TYPE_CHECKING:  # a type checker would accept any attribute
+
+        def __getattribute__(self, name: str) -> Any:
+            """Warn when a program takes out its own policy without the quote: calls of that policy's `act` cannot be seen."""
+            if name in _GIVE_ACCESS_TO_ACT and (pending := [one for one in self._warnings() if one.lacks_market]):
+                caller = sys._getframe(1).f_globals.get("__name__", "")  # noqa: SLF001 - documented
+                if caller.partition(".")[0] not in _OWN_CALLERS:
+                    for warning in pending:
+                        warn_without_market(warning)
+            return object.__getattribute__(self, name)
 
     @property
     def player(self) -> Policy:
@@ -72,16 +94,20 @@ class LoadedPolicy:
 
     @property
     def uninstalled(self) -> list[Any]:
-        """The policies whose `act` would warn that no market has their quote."""
-        return [party for party in self._parties() if getattr(party, "lacks_market", False)]
+        """The policies, or their `QuoteWarning`s, that would warn that no market has their quote."""
+        subclassed = [party for party in self._parties() if isinstance(party, OnnxPolicy) and not _warns_by_itself(party)]
+        return [party for party in (*self._warners(), *subclassed) if party.lacks_market]
 
     def expect_market(self, *, expects: bool) -> None:
         """Turn that warning on or off."""
-        for party in self._parties():
-            if expects:
-                _expect_market(party, self.name)
-            elif hasattr(party, "lacks_market"):
-                vars(party)["lacks_market"] = False
+        for party in self._warners() if expects else self.uninstalled:
+            party.lacks_market = expects
+
+    def with_quote(self, name: str, quote: QuoteFunction) -> "LoadedPolicy":
+        """Return the same levels with another quote, and warn if they are used without it."""
+        warning = None if all(map(_warns_by_itself, self._parties())) else QuoteWarning(name)
+        self.expect_market(expects=True)
+        return replace(self, name=name, quote=quote, _warning=warning)
 
     def install(self, market: Any) -> None:
         """Prepare a batch or an environment for this policy: who controls each provider, and how it quotes.
@@ -196,20 +222,20 @@ class LoadedPolicy:
         defaults = [member.policy for member in default.members] if isinstance(default, Lineup) else [default]
         return [*defaults, *(one.policy for one in self.overrides.values())]
 
+    def _warnings(self) -> list[QuoteWarning]:
+        return [one._warning for one in (self, *self.overrides.values()) if one._warning]  # noqa: SLF001 - of this class
+
+    def _warners(self) -> list[Any]:
+        return [*filter(_warns_by_itself, self._parties()), *self._warnings()]
+
     def _seat(self, providers: int) -> None:
         if isinstance(self.policy, Lineup):
             self.policy.seat(providers)
 
 
-def _expect_market(policy: Policy, name: str) -> None:
-    kind: Any = type(policy)
-    act = inspect.getattr_static(kind, "act", None)
-    if not hasattr(policy, "__dict__") or not inspect.isfunction(act):  # a class with slots, or a static method
-        warn_once(f"{name}: in your own loop, its quote applies only after install(env) of the loaded policy")
-        return
-    vars(policy)["lacks_market"] = True
-    if act not in (ConstantPolicy.act, OnnxPolicy.act):  # these warn by themselves
-        kind.act = with_warning(act)  # on the instance, it would make a shallow copy act as its original
+def _warns_by_itself(policy: Policy) -> bool:
+    """Whether its class is one of ours, and not a user's subclass, and has the warning in `act`."""
+    return type(policy).__module__.startswith("wwwserve.") and hasattr(policy, "lacks_market")
 
 
 def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:

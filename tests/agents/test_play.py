@@ -2,7 +2,7 @@
 
 import copy
 import pickle
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import gymnasium
@@ -133,13 +133,59 @@ class Idle:
         return np.zeros((len(observation), 3), np.int64)
 
 
+@dataclass(frozen=True, slots=True)
+class Slotted:
+    reset = Idle.reset
+    act = Idle.act
+
+
+class Subclass(wwwserve.ConstantPolicy):
+    def __init__(self) -> None:
+        super().__init__("mine", (4, 1, 4))
+
+
+class WithOwnFlag(Idle):
+    lacks_market = "its own meaning"
+
+
 @pytest.mark.filterwarnings("error::UserWarning")
-def test_a_users_class_and_each_copy_warn_once_without_its_quote() -> None:
-    own = wwwserve.load(f"{__name__}:Idle+examples.own_quote:quote").policy
-    for policy in copy.copy(own), copy.deepcopy(own), pickle.loads(pickle.dumps(own)), own:
-        with pytest.warns(UserWarning, match=r"install\(env\)"):
-            policy.act(np.zeros((1, 106)), None)
-        assert isinstance(policy, Idle) and policy.act(np.zeros((2, 106)), mask=None).shape == (2, 3)
+@pytest.mark.parametrize("quote", ["", "+examples.own_quote:quote"])
+@pytest.mark.parametrize("kind", [Idle, Slotted, Subclass, WithOwnFlag])
+def test_a_users_object_and_class_stay_unchanged_and_an_installed_one_does_not_warn(kind: type, quote: str) -> None:
+    classes = [dict(vars(base)) for base in kind.__mro__]
+    loaded = wwwserve.load(f"{__name__}:{kind.__name__}{quote}")
+    env = wwwserve.market_v4.parallel_env("tiny")
+    evaluated(loaded, env, 0)
+    loaded.install(env)
+    assert type(loaded.policy) is kind
+    assert getattr(loaded.policy, "__dict__", None) == getattr(kind(), "__dict__", None)
+    for base, before in zip(kind.__mro__, classes, strict=True):
+        assert before.items() <= vars(base).items() and vars(base).keys() - before.keys() <= {"__slotnames__"}  # copy's cache
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("kind", [Idle, Slotted, Subclass])
+def test_a_users_policy_and_each_copy_warn_once_when_taken_without_their_quote(kind: type) -> None:
+    loaded = wwwserve.load(f"{__name__}:{kind.__name__}+examples.own_quote:quote")
+    played(loaded, wwwserve.market_v4.parallel_env("tiny"), 0)
+    mixed = wwwserve.mix_policies(wwwserve.load("random"), {0: copy.deepcopy(loaded)}, 2)
+    for one in mixed, pickle.loads(pickle.dumps(loaded)), replace(loaded, name="renamed"):
+        with pytest.warns(UserWarning, match=r"install\(env\)") as caught:
+            one.policy.reset(20)
+        assert caught[0].filename == __file__
+        one.policy.reset(20)
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("name", ["hpa", "pricing_rule", "floor_only"])
+def test_a_built_in_rule_warns_only_when_it_acts_without_its_quote(name: str) -> None:
+    policy = wwwserve.load(f"{name}+examples.own_quote:quote").policy
+    batch = wwwserve.configure(episodes.Settings, ["env=fleets" if name == "floor_only" else "env=tiny"], "evaluate").batch(seed=0)
+    if hasattr(policy, "attach"):
+        policy.attach(batch)
+    policy.reset(20)
+    with pytest.warns(UserWarning, match=r"install\(env\)"):
+        policy.act(batch.observations[0], batch.masks[0][:, : 20 if name == "pricing_rule" else 15])
 
 
 def test_an_installed_quote_reaches_every_market_of_a_vector_and_outlasts_a_reset() -> None:
