@@ -1,12 +1,14 @@
 """In 0.12.0, derived defaults outlived `dataclasses.replace`. The same program continues the run that it has stored."""
 
 import json
+import pickle
 from dataclasses import asdict, replace
 
 import pytest
 import yaml
 
 from wwwserve import RunConfig, configure, terms, train
+from wwwserve.agents.training.derived_defaults import with_dropped_search
 from wwwserve.agents.training.run_state import auto_folder
 
 
@@ -29,3 +31,26 @@ def test_only_a_run_of_0_12_is_continued_with_defaults_that_now_yield(is_of_0_12
         expected = (1.0, ("accept", "forward", "commit")) if is_of_0_12 else (0.0, None)
         assert (continued.quote_search.share, continued.agents.heads) == expected
         (chosen / "config.yaml").write_text(yaml.safe_dump(json.loads(json.dumps(asdict(continued)))))
+
+
+@pytest.fixture(scope="module")
+def default_run():
+    return configure(RunConfig, ["env=tiny"])
+
+
+@pytest.mark.parametrize("market", ["quotes", "elastic"])
+@pytest.mark.parametrize(
+    "changes", [{}, {"pairs": 4}, {"sigma": 0.1}, {"learning_rate": 0.0}, {"mixture": ("tiny",)}, {"start": "ppo_router"}], ids=str
+)
+def test_a_search_with_own_settings_stays_on_in_another_market(default_run, market, changes):
+    run = replace(default_run, market=terms(market), quote_search=replace(default_run.quote_search, **changes))
+    for derived in run, replace(run, seed=7), pickle.loads(pickle.dumps(run)):
+        assert derived.quote_search.share == (1 if changes else 0)
+
+
+def test_a_configured_search_yields_only_to_independent_learners_and_to_a_stored_run_without_one():
+    run = replace(configure(RunConfig, ["env=tiny", "quote_search.pairs=4"]), market=terms("quotes"))
+    assert run.quote_search.share == 1
+    assert replace(run, agents=replace(run.agents, independent=True)).quote_search.share == 0
+    for share in 0.0, 1.0:
+        assert with_dropped_search(run, {"quote_search": {"share": share}}).quote_search.share == share
