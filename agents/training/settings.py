@@ -11,6 +11,7 @@ from pydantic import Field
 
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS, TUNED_OPEN_RULES
 from wwwserve.conf.count_format import CountFormat
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.market.action import LEVELS
 from wwwserve.market.autoscaler.learned import INPUT_NAMES
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
@@ -86,7 +87,7 @@ class Learner:
         if folder is None:
             way_out = "name a folder in policies_trained, or give its path"
             raise ValueError(f"warm_start is {name}, and there is no such trained policy; {way_out}")
-        if (folder / "config.yaml").exists() and not (folder / CARD_FILE).exists():
+        if StoredRun(folder).exists and not (folder / CARD_FILE).exists():
             inside = sorted(card.parent for card in folder.glob(f"[!.]*/{CARD_FILE}"))
             if len(inside) != 1:
                 way_out = f"name one of {', '.join(map(str, inside))}" if inside else f"finish it with resume={name}"
