@@ -37,6 +37,7 @@ class EngineDriver:
         self.process: EngineProcess | None = None
         self._start_command: subprocess.Popen[bytes] | None = None  # it may stay in the foreground, as `docker run` does
         self._variables: dict[str, str] = {}  # that a failed launch has shown to be needed
+        self._is_launching = False
 
     @property
     def may_run(self) -> bool:
@@ -45,7 +46,7 @@ class EngineDriver:
 
     def exit_error(self) -> UserError | None:
         """Describe the end of a child process that has ended by itself."""
-        if self.process is None or self.process.exit_status is None:
+        if self.process is None or self.process.exit_status is None or (self._is_launching and self._should_drop_deep_gemm()):
             return None
         error = UserError(f"its process has ended with status {self.process.exit_status}; {self.process.log} says why")
         error.__cause__ = self.process.exit_error()
@@ -123,15 +124,27 @@ class EngineDriver:
         except OSError as error:
             raise UserError(f"{log}: cannot be written: {error.strerror}; make room on its disk") from None
         self.process = process
-        for waited_s in count(REPORT_S, REPORT_S):
-            await asyncio.sleep(REPORT_S)
-            LOG.info("%s: starting for %.0f s; %s", process.url, waited_s, process.tail(1))
+        self._is_launching = True
+        try:
+            for waited_s in count(REPORT_S, REPORT_S):
+                await asyncio.sleep(REPORT_S)
+                if self._should_drop_deep_gemm():
+                    break
+                LOG.info("%s: starting for %.0f s; %s", process.url, waited_s, process.tail(1))
+        finally:
+            self._is_launching = False
+        await self._launch()
+
+    def _should_drop_deep_gemm(self) -> bool:
+        """An owner's script is first trusted to select a toolkit that can compile it."""
+        is_chosen = "VLLM_USE_DEEP_GEMM" in os.environ or self._variables
+        return not is_chosen and self.process is not None and self.process.has_failed_in_deep_gemm()
 
     async def _end_process(self) -> None:
         """End the child process, or wait for the end of one that a killed node has left."""
         if self.process is not None:
-            if self.process.has_failed_in_deep_gemm() and WITHOUT_DEEP_GEMM.keys().isdisjoint(os.environ):
-                LOG.warning("%s: DeepGEMM has failed, so further launches get VLLM_USE_DEEP_GEMM=0", self.process.url)
+            if self._should_drop_deep_gemm():
+                LOG.warning("%s: DeepGEMM has failed, so the engine is launched with VLLM_USE_DEEP_GEMM=0", self.process.url)
                 self._variables = WITHOUT_DEEP_GEMM
             await self.process.stop()
             self.process = None

@@ -1,6 +1,7 @@
 """Engines that a node starts: ready when healthy, told when not, and gone with all their children whatever happens."""
 
 import asyncio
+import re
 import signal
 import subprocess
 import sys
@@ -247,14 +248,13 @@ def test_only_an_engine_that_the_node_starts_gets_the_key_in_its_environment(mon
 
 async def test_a_script_that_fails_in_deep_gemm_is_launched_again_without_it(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.delenv("VLLM_USE_DEEP_GEMM", raising=False)
+    monkeypatch.setattr("live_bridge.engine.driver.REPORT_S", 0.02)
     script = 'echo "RuntimeError: deep_gemm is ${VLLM_USE_DEEP_GEMM-unset}"; exit 1'
     values = {"engine.kind": "vllm", "engine.url": "http://127.0.0.1:8000", "engine.launch_command": ["sh", "-c", script]}
     driver = EngineDriver(node_settings(None, values | {"data_dir": str(tmp_path)}), Mock(), AsyncMock(serves=False, root=""))
-    for value in "unset", "0":
-        former = driver.process
-        start = asyncio.create_task(driver.start())
-        while driver.process is former or not driver.exit_error():
-            await asyncio.sleep(0.02)
-        start.cancel()
-        assert driver.process.tail(1).endswith(value)
+    start = asyncio.create_task(driver.start())
+    while not (start.done() or driver.exit_error()):
+        await asyncio.sleep(0.02)
+    start.cancel()
+    assert re.findall(r"deep_gemm is (\w+)", driver.process.log.read_text()) == ["unset", "0"]
     await driver.close(has_served=False)
