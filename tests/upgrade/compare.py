@@ -1,4 +1,4 @@
-"""Runs revisions on the same files, searches, shipped names and reloads, and fails if a result changes for the worse."""
+"""Runs revisions on the same files, searches, shipped names, reloads and commands, and fails if a result changes for the worse."""
 
 import argparse
 import json
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import yaml
 
-from tests.upgrade import inputs, reloads
+from tests.upgrade import inputs, outputs, reloads, scripted_use
 from tests.upgrade.revisions import (
     KEPT_FOR_FILES,
     LAST_RELEASE,
@@ -59,14 +59,15 @@ def run_all(old, new, folder):
         truths[searches[-1][0]] = {"the stored lengths": {"trials": 2, "readings": 1}}
     former_readings = [case for release in releases for case in inputs.as_read_by(release, generated)]
     files = files_up_to(old)
-    shipped = [*inputs.shipped_cases(files), *inputs.command_line_cases(files, moved_files(old, new))]
+    shipped = [*inputs.shipped_cases(files), *inputs.command_line_cases(files, moved_files(old, new)), *inputs.flag_cases()]
 
     def run(revision):
         source, own = sources[revision], folders[revision]
         if revision not in {old, new}:
             return probe(source, generated, own)
         continued = former_readings if revision is None else []
-        return probe(source, generated + searches + shipped + continued, own) | reloads.run(source, own / "nodes")
+        read = probe(source, generated + searches + shipped + continued, own)
+        return read | reloads.run(source, own / "nodes") | scripted_use.run(source, own / "use")
 
     with ThreadPoolExecutor() as pool:
         *results, latest = pool.map(run, [*releases, new])
@@ -83,7 +84,9 @@ def differences(old, new):
     lines = {}
     for name, before in old.items():
         after = new[name]
-        if before["outcome"] == after["outcome"] == "accepted":
+        if name.startswith(outputs.PREFIX):
+            lines |= outputs.differences(name, before, after)
+        elif before["outcome"] == after["outcome"] == "accepted":
             changes = [f"{key} {value} -> {after.get(key)}" for key, value in before.items() if value != after.get(key)]
             if changes:
                 lines[name] = f"{name}: {'; '.join(changes)}"

@@ -28,3 +28,14 @@
   Runs in the open market learn the quote, and the published benchmark keeps the formula:
     - "shipped: preset=finetune: quote_search.share 0.0 -> 1.0"
     - "shipped: benchmark *open*: learners.ppo * -> *quote_search.share=0*"
+0.13.0:
+  The columns of requests.csv are where 0.12.0 had them, and the new ones come last:
+    - "outputs: * > requests.csv > attained: column 25 -> column 23"
+    - "outputs: * > requests.csv > due: column 26 -> column 24"
+    - "outputs: * > requests.csv > turned_away: column 27 -> column 25"
+    - "outputs: * > requests.csv > max_tokens: column 23 -> column 26"
+    - "outputs: * > requests.csv > application: column 24 -> column 27"
+  A script may choose its own CUDA toolkit, so it starts with DeepGEMM, as in 0.12.0:
+    - "outputs: engine > *_command > environment > VLLM_USE_DEEP_GEMM: removed"
+  A client may lower its own priority, as in 0.12.0:
+    - "outputs: engine > * lowered priority > *priority: 2 -> 100"

@@ -4,12 +4,18 @@ import re
 from pathlib import Path
 from statistics import median
 
-from tests.upgrade import logs, tables
+from tests.upgrade import logs, outputs, tables
 
 REFUSED = {"outcome": "refused"}
 POLICIES_WITHOUT_FILES = ("constant:4-1-4", "undercutter", "cartel", "retaliator", "free_rider")
 TRAINERS = ("constant", "league", "mappo", "maskable_ppo", "ppo", "ppo_reserve", "recurrent_ppo")
 """The files of conf/agents that name no policy."""
+FORMER_READERS = {
+    "0.11.0": {"read_requests": "format", "read_counts": "values"},
+    "0.12.0": {"read_requests": "format"},
+    "0.13.0": {"read_requests": "format"},
+}
+"""By release: the setting that makes each function of probe.py read as that release did."""
 
 
 def true_result(reader, meaning, truth):
@@ -45,7 +51,7 @@ def generated_cases(folder):
 
 def as_read_by(release, generated):
     """Repeat the cases with the setting that a stored run of this release gets. They must give that release's results."""
-    keys = {"0.11.0": {"read_requests": "format", "read_counts": "values"}, "0.12.0": {"read_requests": "format"}}.get(release, {})
+    keys = FORMER_READERS.get(release, {})
     for name, function, (file, settings) in generated:
         if function in keys:
             yield f"stored: a run of {release}, {name}", function, [file, {keys[function]: release} | settings]
@@ -86,3 +92,8 @@ def command_line_cases(files, moved):
         if group == "market" or str(file) in moved or file in samples:
             for name in file.stem, "/".join([*subfolders, file.stem]), str(file):
                 yield f"shipped: {group}={name}", "training_option", [group, name]
+
+
+def flag_cases():
+    for program, table in ("wwwserve", "COMMANDS"), ("live_bridge", "JOBS"):
+        yield f"{outputs.PREFIX}flags of {program}", "flags", [program, table]

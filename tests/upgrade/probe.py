@@ -3,16 +3,20 @@
 Modules are imported by their oldest names, and only when a case needs them, so that old revisions run this file too.
 """
 
+import argparse
 import hashlib
 import json
 import logging
 import shutil
 import sys
 import tempfile
+from contextlib import suppress
 from dataclasses import asdict, fields
 from importlib import import_module
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import numpy as np
 import yaml
@@ -146,6 +150,32 @@ def reserve(name):
 
 def exists(file):
     return {"exists": Path(file).is_file()}
+
+
+def arguments_of(parser):
+    """Outline the flags, positional arguments and subcommands of a parser."""
+    outline, required, positions = {}, [], count(1)
+    for action in parser._actions:
+        names = action.option_strings or [f"argument {next(positions)}"]
+        choices = {str(choice): {} for choice in action.choices or ()}
+        if isinstance(action, argparse._SubParsersAction):
+            choices = {name: arguments_of(subparser) for name, subparser in action.choices.items()}
+        values = {"takes": "1" if action.nargs is None else str(action.nargs), **leaves(action.default, "default")}
+        outline |= dict.fromkeys(names, values | {"choices": choices or "any"})
+        if action.required and action.nargs != "*":
+            required.append(max(names, key=len))
+    return outline | {"required": ", ".join(sorted(required)) or "nothing"}
+
+
+def flags(program, table):
+    """Outline each command of a program, from the parser that would print its help."""
+    cli = import_module(f"{program}.cli")
+    outline = {}
+    for command in [*getattr(cli, table), *(["evaluate --suite"] if program == "wwwserve" else [])]:
+        with patch.object(argparse.ArgumentParser, "print_help", autospec=True) as print_help, suppress(SystemExit):
+            cli.main([*command.split(), "--help"])
+        outline[command] = arguments_of(print_help.call_args.args[0]) if print_help.called else {}
+    return outline
 
 
 def run(function, arguments):

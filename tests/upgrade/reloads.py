@@ -80,10 +80,10 @@ def write(folder, settings, files):
 
 
 @contextmanager
-def running_node(source, folder):
+def running_node(source, folder, **options):
     command = sys.executable, "-m", "live_bridge", "serve", "--config=node.yaml"
-    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    with subprocess.Popen(command, cwd=folder, env=environment(source), **output) as process:
+    options = {"env": environment(source), "stdout": subprocess.DEVNULL} | options
+    with subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE, text=True, **options) as process:
         guard = Timer(TIMEOUT_S, process.kill)
         guard.start()
         try:
@@ -95,7 +95,7 @@ def running_node(source, folder):
 
 def wait_for_log(process, *events):
     line = ""
-    for line in process.stdout:
+    for line in process.stderr:
         if line.startswith("{") and json.loads(line)["what"] in events:
             return json.loads(line)
     raise ChildProcessError(f"the node ended: {line.strip()}")

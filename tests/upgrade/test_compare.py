@@ -16,7 +16,7 @@ def test_the_checkout_differs_from_the_last_release_only_by_corrected_results(tm
     assert not {name: result for name, result in new.items() if result["outcome"] in {"crashed", "unsupported"}}
     assert not {name: result for name, result in new.items() if name.startswith("shipped") and result["outcome"] == "refused"}
     accepted = {name.partition(":")[0] for name, result in new.items() if result["outcome"] == "accepted"}
-    assert accepted == {"counts", "requests", "lengths", "plan", "stored", "shipped", "reload"}
+    assert accepted == {"counts", "requests", "lengths", "plan", "stored", "shipped", "reload", "outputs"}
 
 
 @pytest.mark.slow
@@ -47,6 +47,17 @@ def test_the_comparison_finds_what_0_11_0_broke(tmp_path):
         "stored: a search of 0.10.0: exit status 0 -> 2",
     ):
         assert any(line.startswith(start) for line in lines), start
+
+
+@pytest.mark.slow
+def test_the_comparison_finds_the_outputs_that_0_13_0_changed(tmp_path):
+    lines = report(*run_all("0.12.0", "0.13.0", tmp_path), {})
+    assert {
+        "outputs: evaluation > requests.csv > attained: column 23 -> column 25",
+        "outputs: node > /metrics > wwwserve_time_to_first_token_seconds_count > labels: {} -> {stream}",
+        "outputs: engine > launch_command > environment > VLLM_USE_DEEP_GEMM: added as 0",
+        "outputs: engine > launch_model > POST /v1/chat/completions lowered priority > headers > x-vllm-priority: 100 -> 2",
+    } <= set(lines)
 
 
 @pytest.mark.parametrize(
