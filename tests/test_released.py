@@ -628,6 +628,7 @@ def test_resume_auto_refuses_a_run_that_has_read_other_demand(release, capfd):
 
 
 @data_of("0.13.0")
+@pytest.mark.slow
 def test_a_run_that_continues_without_a_search_keeps_the_quote_in_its_checkpoint(release):
     quote = load("./kept").quote
     shutil.rmtree("kept")
