@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from omegaconf import OmegaConf
 
-from wwwserve.agents.training.derived_defaults import FORMER_VALUES, defaults_in
+from wwwserve.agents.training.derived_defaults import FORMER_VALUES, SHARE, defaults_in, has_own_search
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf.compose import derived_keys, key_of
@@ -47,13 +47,18 @@ def as_begun(run: Run, folder: Path, given: Collection[str] = ()) -> Run:
     return former
 
 
+def _undone_keys(run: RunConfig) -> list[str]:
+    """Whoever sets a setting of the quote search asks for one."""
+    return [key for key in defaults_in(run) if key != SHARE or not has_own_search(run)]
+
+
 def undoing_overrides(run: RunConfig) -> list[str]:
     """Return those of FORMER_DEFAULTS that would change a default of this run."""
-    return [override for override in FORMER_DEFAULTS if key_of(override) in defaults_in(run)]
+    return [override for override in FORMER_DEFAULTS if key_of(override) in _undone_keys(run)]
 
 
 def without_new_defaults(run: Run) -> Run:
-    for key in defaults_in(run):
+    for key in _undone_keys(run):
         group, name = key.split(".")
         run = replace(run, **{group: replace(getattr(run, group), **{name: FORMER_VALUES[key]})})
     return run

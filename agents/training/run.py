@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
-from wwwserve.agents.training.derived_defaults import with_yielded_defaults
+from wwwserve.agents.training.derived_defaults import with_dropped_search, with_yielded_defaults
 from wwwserve.agents.training.former_defaults import as_begun, with_former_defaults
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.readings import with_former_readers
@@ -71,6 +71,8 @@ def train(
     earlier = earlier_folder(run.resume, folder)
     if run.resume and StoredRun(earlier).exists:
         run = with_yielded_defaults(run, StoredRun(earlier).settings)
+    if run.resume == AUTO and StoredRun(folder).unstamped_release == "0.13.0":
+        run = with_dropped_search(run, StoredRun(folder).settings)
     with locked(folder):
         return train_in(run, folder, watch, command, {})
 
@@ -86,6 +88,8 @@ def _auto_folder(run: RunConfig) -> Path:
                 former = with_former_defaults(former, folder)
             if earlier.predates("0.13.0") or folder != auto_folder(stored):
                 former = with_yielded_defaults(former, stored)
+            if earlier.unstamped_release == "0.13.0":
+                former = with_dropped_search(former, stored)
             today = as_stored_in(folder, asdict(with_stored_lengths(former, folder)))
             if earlier.is_from_python and without_unused(today) == without_unused(stored):
                 return folder

@@ -53,8 +53,9 @@ class RunState:
 
 def store_settings(folder: Path, settings: Mapping[str, Any], earlier: Path | None) -> None:
     """Write the settings of a start, and stamp them with this release. The run continues the one in `earlier`."""
+    stamps, before = (StoredRun(earlier).stamps, StoredRun(earlier).unstamped_release) if earlier else ([], None)
     write_whole(folder / CONFIG_FILE, yaml.safe_dump(settings, sort_keys=False).encode())
-    write_results(folder / STAMP_FILE, {"releases": [*(StoredRun(earlier).stamps if earlier else ()), version()]})
+    write_results(folder / STAMP_FILE, {"releases": [*stamps, version()], "before": before})
 
 
 def auto_folder(settings: object) -> Path:

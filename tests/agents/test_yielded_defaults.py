@@ -9,7 +9,7 @@ import yaml
 
 from wwwserve import RunConfig, configure, terms, train
 from wwwserve.agents.training.derived_defaults import with_dropped_search
-from wwwserve.agents.training.run_state import auto_folder
+from wwwserve.agents.training.run_state import auto_folder, store_settings
 
 
 @pytest.mark.parametrize("is_of_0_12", [True, False])
@@ -54,3 +54,17 @@ def test_a_configured_search_yields_only_to_independent_learners_and_to_a_stored
     assert replace(run, agents=replace(run.agents, independent=True)).quote_search.share == 0
     for share in 0.0, 1.0:
         assert with_dropped_search(run, {"quote_search": {"share": share}}).quote_search.share == share
+
+
+def test_a_run_of_0_13_continues_without_the_search_that_it_dropped(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("wwwserve.agents.training.run.train_in", lambda run, folder, *_: (run, folder))
+    run = replace(configure(RunConfig, ["quote_search.pairs=6", "resume=auto"]), market=terms("elastic"))
+    stored = json.loads(json.dumps(asdict(replace(run, quote_search=replace(run.quote_search, share=0.0)))))
+    folder = auto_folder(stored)
+    folder.mkdir(parents=True)
+    (folder / "config.yaml").write_text(yaml.safe_dump(stored))
+    for _ in range(2):
+        continued, chosen = train(run)
+        assert (run.quote_search.share, continued.quote_search.share, chosen) == (1, 0, folder)
+        store_settings(folder, stored, folder)

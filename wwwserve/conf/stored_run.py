@@ -17,7 +17,7 @@ STATE_FILE = ".state.json"
 INPUTS_FILE = ".inputs.json"
 """The digests of a run's files. Runs up to 0.10.0 lack it, and in those of 0.11.0 it lacks the logs of lengths."""
 STAMP_FILE = ".releases.json"
-"""The release of each start, oldest first. It is a file of its own, because 0.13.0 refuses an unknown key in STATE_FILE."""
+"""The `releases` of all starts, oldest first, and the guessed one `before` them. 0.13.0 would refuse these keys in STATE_FILE."""
 READ = ".read_with."
 """In INPUTS_FILE, it joins the key of a file and a digest of its bytes and settings."""
 UNSTAMPED_RELEASES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0")
@@ -83,6 +83,13 @@ class StoredRun:
     def stamps(self) -> list[str]:
         way_out = 'replace its content by {"releases": ["VERSION"]}, with the version that last started this run'
         return self._read_json(STAMP_FILE, _releases_in, way_out)
+
+    @property
+    def unstamped_release(self) -> str | None:
+        """The release of the last start that left no stamp; None if every start has."""
+        if not self.stamps:
+            return self.release if self.exists else None
+        return self._read_json(STAMP_FILE, lambda stamp: dict(stamp).get("before"), "")
 
     @property
     def release(self) -> str:
