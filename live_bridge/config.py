@@ -208,6 +208,7 @@ class CapacitySettings:
     headroom: Annotated[float, Range(0.1, 100.0, "ratio")] | None = None
     reserve: str | None = None
     make_or_buy: bool | None = None
+    as_trained: bool = False
 
     def __post_init__(self) -> None:
         target = self.target_attainment

@@ -38,6 +38,7 @@ PROGRAMS = {
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.policies.mixtures": {"envs"},  # for the type checker only
+    "wwwserve.agents.policies.supervisor": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.selection_layers": {"envs"},
     **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "objective", "ppo", "run")},
     **{
@@ -60,6 +61,7 @@ PROGRAMS = {
 }
 """Modules that are programs or run markets themselves, and the further packages that they put together."""
 SERVING = {
+    "wwwserve.agents.policies.handover",
     "wwwserve.agents.policies.input_drift",
     "wwwserve.agents.policies.registry",
     "wwwserve.agents.policies.policy",

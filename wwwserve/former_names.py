@@ -296,6 +296,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "target_kl": (None,),
     "deterministic": (False,),
     "masked": (False,),
+    "as_trained": (False,),
     "reserve": ("formula",),
     "make_or_buy": (None,),
     "size_estimator": (None,),

@@ -273,7 +273,8 @@ def play_episodes(
             trajectory.times_s.append(step * market.scenario.decision_interval_s)
             trajectory.wealth.append(np.array(market.accounts()["wealth"]))
         if on_actions is not None:
-            on_actions(np.reshape(actions, shape))
+            supervisor = getattr(market, "supervisor", None)
+            on_actions(np.reshape(supervisor.levels if supervisor else actions, shape))
         if on_step is not None:
             on_step()
     for party in uninstalled:  # a user's next loop is in another market
@@ -360,13 +361,14 @@ def measure_episodes(
         curves.append(metrics.attainment_curve(mine, thresholds, horizon, relative=relative))
         latencies.append(metrics.latencies(mine, horizon))
     card = getattr(policy.policy, "card", None)
+    shares = market.supervisor.shares(market.networks) if getattr(market, "supervisor", None) else {}
     return PolicyResult(
         name=policy.name,
         controller=policy.controller,
         dispatch=policy.dispatch,
         agent_steps=total_steps(card) if card else None,
         learned_quote=policy.has_learned_quote and bool(getattr(getattr(market, "terms", None), "quote_peers", 0)),
-        metrics={name: np.array([row[name] for row in found]) for name in found[0]},
+        metrics={name: np.array([row[name] for row in found]) for name in found[0]} | shares,
         curve=np.array(curves),
         latencies_s=tuple(latencies),
         over_time=np.array(times),

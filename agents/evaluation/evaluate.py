@@ -180,6 +180,10 @@ def _run(settings: Settings) -> None:
     drift = DriftCheck(_checked(policies, settings.seeds), recorder.begin)
     evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, drift.begin)
     show(ResultsTable(evaluation))
+    for name, played in evaluation.played.items():
+        if "handed_over_share" in played.metrics:
+            handed_over, overridden = (played.metrics[f"{kind}_share"].mean() for kind in ("handed_over", "overridden"))
+            print(f"as trained, {name} handed over {handed_over:.1%} of its decisions, and limits overrode {overridden:.1%}")
     for warning in drift.warnings():
         print(f"warning: {warning}", file=sys.stderr)
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")

@@ -93,6 +93,8 @@ METRICS: dict[str, Metric] = {
         "higher",
     ),
     "requests": Metric("requests", "requests due in the window: the denominator of the shares", "neither"),
+    "handed_over_share": Metric("share", "decisions that the default provider took; `env.limits.as_trained` only", "neither"),
+    "overridden_share": Metric("share", "decisions of the policy that a mask or a limit changed; likewise", "neither"),
 }
 """Metrics of an episode, in the order in which tables show them."""
 RELATIVE = ("price_of_anarchy", "score")

@@ -156,6 +156,11 @@ class OnnxPolicy(Sampling):
         """See LoadedPolicy.seek."""
         self._skipped_networks, self._draws = networks, decisions
 
+    def copy_draws(self, other: "OnnxPolicy") -> None:
+        """Let the next `act` take the random numbers of the next one of `other`."""
+        for name in "_seed", "_draws", "_stride", "_skipped_networks":
+            setattr(self, name, getattr(other, name))
+
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
         """Compute the logits of all heads.
 

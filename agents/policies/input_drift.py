@@ -45,6 +45,7 @@ class InputDrift:
 
     def __init__(self, card: Mapping[str, Any], rows: int, observation_size: int) -> None:
         layout = card.get("observation", {})
+        self.observation_size = observation_size
         self._ranges = layout.get("ranges", {})
         observed = next(names for names in NAMES_BY_VERSION.values() if len(names) == observation_size)
         watched = self._ranges.keys() & set(layout.get("entries", observed)) - _IGNORED
@@ -69,6 +70,16 @@ class InputDrift:
         self._share += (is_far - self._share) * -math.expm1(-min(span_s, _MAX_STEP_S) / _WINDOW_S)
         self.is_outside = self._share > np.where(self.is_outside, _CLEAR_SHARE, _WARN_SHARE)
         np.copyto(self.values, values, where=is_far)
+
+    def forget(self, rows: np.ndarray) -> None:
+        """Begin a new episode in the rows that a mask selects."""
+        self._share[rows] = 0.0
+        self.is_outside[rows] = False
+
+    def resize(self, rows: int) -> None:
+        """A row that is added begins as the first one stands: the engines of a node meet the same traffic."""
+        kept = np.where(np.arange(rows) < len(self.values), np.arange(rows), 0)
+        self._share, self.is_outside, self.values = self._share[kept], self.is_outside[kept], self.values[kept]
 
     def _distance(self, values: np.ndarray) -> np.ndarray:
         return np.asarray(np.maximum(self._low - values, values - self._high))

@@ -16,6 +16,7 @@ from wwwserve.agents.policies.inference import OnnxPolicy
 from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, warn_without_market
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
+from wwwserve.agents.policies.supervisor import Supervisor
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, put
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
@@ -153,6 +154,8 @@ class LoadedPolicy:
             if other := market_difference(getattr(party, "card", {}), market.terms):
                 print(f"{getattr(party, 'name', self.name)}: {other}", file=sys.stderr)
         self.attach(market)
+        if market.scenario.limits.as_trained:
+            market.supervisor = Supervisor(market, [_member_for(self, provider).policy for provider in range(market.providers)])
 
     def _hold_always_on(self, market: "BatchedMarket") -> None:
         """Exempt the engines of `always_on` from the release of an idle market, which a target enforces on any policy."""

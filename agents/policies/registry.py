@@ -31,6 +31,7 @@ from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, Ma
 from wwwserve.market.observation import NAMES_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
+from wwwserve.reserve_model import NAMED_RESERVES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
@@ -245,6 +246,14 @@ def _did_you_mean(text: str) -> str:
     known = [*_BUILT_IN, "constant:3-2-2", *trained()]
     close = difflib.get_close_matches(Path(text).name, known, n=1, cutoff=0.5)
     return f"did you mean {close[0]}?" if close else f"choose from {', '.join(known)}, or give a folder or package.module:Class"
+
+
+def advised_reserve(card: Mapping[str, Any]) -> str | None:
+    """Return the reserve that a card advises for its own policy, if it is a named one."""
+    match card:
+        case {"advice": {"policy": policy, "reserve": str() as reserve}} if policy == THIS_POLICY and reserve in NAMED_RESERVES:
+            return reserve
+    return None
 
 
 def sets_prices(name: str) -> bool:

@@ -5,7 +5,7 @@ Rewards, observations and masks are written into arrays that stay the same from 
 
 import inspect
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
@@ -39,7 +39,7 @@ from wwwserve.market.protocol import SPARE
 from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
-from wwwserve.reserve_model import load_reserve
+from wwwserve.reserve_model import LEARNED, load_reserve
 from wwwserve.reward_parts import RewardParts
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
@@ -127,7 +127,10 @@ class BatchedMarket:
         self.needs_seed = False  # and not seeded since
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
-        self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve)
+        self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve or LEARNED)
+        if scenario.limits.as_trained:
+            self._reserve = self._reserve or load_reserve("env.limits.reserve", LEARNED)
+        self.supervisor: Any = None  # agents/policies/supervisor.py; `install` of a policy sets it under as_trained
         if compiled is None and COMPILED and (self._payment_rule or self._choice):
             announce_compilation()
             compiled = True  # only the compiler can tell whether it takes a user's function
@@ -333,6 +336,20 @@ class BatchedMarket:
             put(self.records.quoter[index], "is_learned", int(quote.is_learned))
             put(self.records.quoter[index], "function", function)
 
+    def write_providers(self, columns: Mapping[str, NDArray[Any]]) -> None:
+        """Set fields of all providers' records, each to (networks * providers,) values."""
+        nodes = self.records.node
+        for name, values in columns.items():
+            if isinstance(nodes, np.ndarray):
+                nodes[name] = values
+            else:
+                for node, value in zip(nodes, values.tolist(), strict=True):
+                    put(node, name, value)
+
+    def steps_taken(self) -> NDArray[np.int64]:
+        """Steps of each network's episode so far, (networks,)."""
+        return np.array(self.as_array(self.records.net, NETWORK_SIM)["step"], np.int64)
+
     def _raise_user_failure(self) -> None:
         for index in np.flatnonzero(self.records.quoter["failures"])[:1].tolist():
             function, features = self._quotes[index].function, QuoteFeatures(*self.records.quoter["failed_on"][index].tolist())
@@ -377,6 +394,8 @@ class BatchedMarket:
         wrong = self._first_illegal_action(self._masks, flat)
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
+        if self.supervisor:
+            flat = self.supervisor(self, flat)
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
         traded = self.trade() if self._reward_function else {}
         with self._timing():
@@ -550,7 +569,7 @@ class BatchedMarket:
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
-        return _revive, (self._made_of, self.save(), self._quotes)
+        return _revive, (self._made_of, self.save(), self._quotes, *([self.supervisor] if self.supervisor else []))
 
     def close(self) -> None:
         """Stop the threads."""
@@ -589,12 +608,13 @@ def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sal
 
 
 def _revive(
-    made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction] | None = None
+    made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction] | None = None, supervisor: Any = None
 ) -> BatchedMarket:
     """Make a batch from its arguments and a saved state."""
     batch = BatchedMarket(**made_of)
     batch.restore(state)
     for index, quote in (quotes or {}).items():
         batch.set_quote(quote, [index % batch.providers], [index // batch.providers])
+    batch.supervisor = supervisor
     batch.needs_seed = True
     return batch

@@ -19,7 +19,8 @@ from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
 from wwwserve.market.market_config import Credits, MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
-from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM
+from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
+from wwwserve.served_limits import served_limits
 
 Time = Annotated[float, Range(0.0, 1e7, "s")]
 Span = Annotated[float, Range(1e-3, 1e7, "s")]
@@ -283,14 +284,31 @@ class OwnerLimits:
     learn_profile: bool = True  # providers learn their engine's true speed
     admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
-    reserve: str = "formula"  # what sizes the market's reserve: formula, learned, fallback, or a trained folder; needs a target
+    reserve: str | None = "formula"  # of the market: formula, learned, fallback, a trained folder; null = as the card advises
     make_or_buy: bool | None = None  # stop buying what the own engine makes for less; null = only where nodes are predicted
+    as_trained: bool = False  # limits only veto, and a policy hands over outside its training; without a target, as on a node
 
     @property
     def reserve_headroom(self) -> float:
         return FALLBACK_HEADROOM if self.reserve == FALLBACK and self.headroom == HEADROOM else self.headroom
 
+    def provider_fields(self) -> dict[str, float]:
+        """Return the fields of a provider's record that select its game and its reserve."""
+        return {
+            "headroom": float(self.reserve_headroom),
+            "keeps_headroom": int((self.headroom if self.as_trained else self.reserve_headroom) != HEADROOM),
+            "as_trained": int(self.as_trained),
+            "formula_inside": int(self.as_trained and self.reserve in (FORMULA, FALLBACK)),
+        }
+
     def __post_init__(self) -> None:
+        if self.as_trained and self.target_attainment is None:
+            has_reserve = self.reserve != FORMULA or self.headroom != HEADROOM
+            for key, default in (served_limits(vars(self)) | {"reserve": self.reserve if has_reserve else None}).items():
+                object.__setattr__(self, key, default)
+        require(
+            self.as_trained or self.reserve is not None, "reserve must be named without as_trained, got null; set it to formula"
+        )
         for key, value in vars(self).items():
             has_effect = self.target_attainment or key in ("admission", "reject_set_back")
             rule = f"needs a target, got {value}; set target_attainment, for example to {TARGET_ATTAINMENT}"

@@ -9,8 +9,9 @@ from live_bridge.deployment.policy_warnings import policy_warnings
 from live_bridge.deployment.user_code import read_sources
 from live_bridge.deployment.version import Version, policy_version, reserve_version
 from live_bridge.errors import UserError
-from live_bridge.scheduler.policy_runner import load_policy
+from live_bridge.scheduler.policy_runner import load_policy, standby_for
 from live_bridge.scheduler.user_quote import import_payment_rule
+from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
 from wwwserve.market.quote_function import Kind, UserQuote
@@ -26,6 +27,7 @@ class Deployment:
     reserve_version: Version | None  # None = no trained reserve applies
     warnings: list[str]
     sources: dict[Path, bytes]  # the operator's code, as it was loaded
+    standby: Standby | None = None  # None = the policy never hands over
 
     @property
     def role(self) -> str:
@@ -82,6 +84,7 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
         payment_rule=_payment_rule(settings, terms),
         warnings=[*policy_warnings(policy, settings, terms)],
         sources=read_sources(),
+        standby=standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None,
     )
 
 

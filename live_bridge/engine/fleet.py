@@ -47,7 +47,7 @@ from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
-from wwwserve.reserve_model import FALLBACK, FORMULA
+from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED, load_reserve
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
@@ -161,6 +161,8 @@ class EngineManager:
         capacity = self._capacity = settings.capacity
         limits = limits_for(settings, at_start=self._node.settings)
         self._reserve.model = capacity.reserve_model if limits.reserve_target else None
+        if limits.reserve_target and limits.formula_inside:
+            self._reserve.model = load_reserve("capacity.reserve", LEARNED)
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
             terms = self._runner.config.terms
             way_out = f"use the policy {advised_policy(settings, terms)}" if terms.payment else "set market=open"

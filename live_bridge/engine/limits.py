@@ -3,12 +3,13 @@
 from live_bridge.config import NodeSettings, engine_profile
 from live_bridge.scheduler.events import LimitsConfigured
 from live_bridge.scheduler.requests import SchedulerConfig
-from wwwserve.agents.policies.registry import never_forwards
+from wwwserve.agents.policies.handover import was_trained_under_limits
+from wwwserve.agents.policies.registry import folder_of, never_forwards, read_card
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM
+from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
 
 
 def scheduler_config(settings: NodeSettings, terms: MarketConfig, *, me: str, key: int, incarnation: int) -> SchedulerConfig:
@@ -30,6 +31,7 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
     capacity = settings.capacity
     admission = (at_start or settings).admission
     target = capacity.target if settings.may_release else 0.0
+    folder = folder_of(settings.policy) if capacity.as_trained else None
     return LimitsConfigured(
         min_running=1 if capacity.min_running is None else capacity.min_running,
         min_attainment=capacity.min_attainment,
@@ -54,4 +56,6 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         never_forwards=never_forwards(settings.policy),
         always_keeps_reserve=bool(settings.reserve_target),
         make_or_buy=bool(settings.reserve_target) if capacity.make_or_buy is None else capacity.make_or_buy,
+        as_trained=capacity.as_trained and not was_trained_under_limits(read_card(folder) if folder else {}),
+        formula_inside=capacity.as_trained and capacity.reserve_name in (FORMULA, FALLBACK),
     )

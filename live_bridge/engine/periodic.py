@@ -10,7 +10,7 @@ from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.sampler import ProgressSampler
 from live_bridge.former_names import former_arguments, restore_former_names
-from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, PolicyDecided, PolicyQueried, Tick
+from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, HandedOver, PolicyDecided, PolicyQueried, Tick
 from live_bridge.scheduler.policy_runner import PolicyDecision, Seen
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market import saturation
@@ -171,7 +171,7 @@ class PeriodicTasks:
             self._decided_s = now
             if view.awaits_demand():
                 self._policy_runner.baseline.policy.reset(self._policy_runner.decision_interval_s)
-            self._follow(await self._policy_runner.decide(self._observe))
+            self._follow(await self._policy_runner.decide(self._observe, view.handed_over()))
 
     def _observe(self) -> Seen:
         """Return the current observation as an event, so that a replay queries its policy at the same point."""
@@ -195,6 +195,9 @@ class PeriodicTasks:
         self._metrics.decision("policy" if verdict.action else "paper", verdict.failure)
         self._status.decided(verdict)
         self._status.policy_watch.record(self._policy_runner.baseline, verdict, self._runner.view, self._runner.clock.now())
+        outside = self._status.policy_watch.engines_outside() if self._policy_runner.standby else []
+        if outside != self._runner.view.handed_over():
+            self._runner.dispatch(HandedOver(outside))
 
 
 restore_former_names(__name__)

@@ -57,11 +57,12 @@ class LearnedReserve:
                 self._tell(f"reserve: restored {history['history_s'] / 60.0:.0f} minutes of history for {name}", logging.INFO)
 
     def tick(self, engines: Mapping[str, OwnEngine]) -> None:
-        if self.model is None:
+        for engine in engines.values():
+            if engine.node.is_learned and (self.model is None or not learned.applies(engine.node)):  # until a reload
+                self._runner.dispatch(on.ReserveSized(engine.index, []))
+        nodes = [engine.node for engine in engines.values() if learned.applies(engine.node)]
+        if self.model is None or not nodes:
             self.fallback = None
-            for engine in engines.values():
-                if engine.node.is_learned:  # until a reload
-                    self._runner.dispatch(on.ReserveSized(engine.index, []))
             return
         now = self._runner.clock.now()
         if any(engine.node.is_learned for engine in engines.values()):
@@ -70,8 +71,7 @@ class LearnedReserve:
         due = [engine for engine in engines.values() if learned.is_due(engine.node, now)]
         for engine in due:
             self._runner.dispatch(query_reserve(self.model, engine))
-        if nodes := [engine.node for engine in engines.values() if engine.node.target]:
-            self._announce(nodes[0], was_queried=any(engine.node is nodes[0] for engine in due))
+        self._announce(nodes[0], was_queried=any(engine.node is nodes[0] for engine in due))
         if any(not engine.node.unrecorded_s for engine in due):  # an idle market adds nothing
             histories = {name: {key: getattr(engine.node, key) for key in _SHAPES} for name, engine in engines.items()}
             save_histories(self._path.parent, histories)

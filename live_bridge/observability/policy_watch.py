@@ -49,14 +49,19 @@ class PolicyWatch:
             self._announce(policy.name, {})
         if decision.action is not None:
             observations = view.seen()[0]
-            if self._drift is None or len(self._drift.values) != len(observations):
+            if self._drift is None or self._drift.observation_size != observations.shape[1]:
                 self._drift = InputDrift(card, *observations.shape)
+            self._drift.resize(len(observations))
             self._drift.record(observations, now - self._decided_s)
             self._announce(policy.name, self._drift.outliers(self._drift.is_outside))
             if not view.awaits_demand():
                 self._count_choices(policy, [decision.action, *decision.others], view)
         self._left_on = {engine.index: not engine.node.withdrawn for engine in view.engines()}
         self._decided_s = now
+
+    def engines_outside(self) -> list[int]:
+        """Return the engines with an input that stays far outside the policy's training."""
+        return [] if self._drift is None else np.flatnonzero(self._drift.is_outside.any(axis=1)).tolist()
 
     def _announce(self, policy: str, outliers: dict[str, str]) -> None:
         self._warning = drift_warning(policy, outliers) if outliers else None

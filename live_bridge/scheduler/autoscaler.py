@@ -2,7 +2,7 @@
 
 import math
 import statistics
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
@@ -10,7 +10,7 @@ from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
 from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD
-from wwwserve.market.autoscaler import decide, demand, forecast, make_or_buy, reasons, reserve, state
+from wwwserve.market.autoscaler import decide, demand, forecast, handover, make_or_buy, reasons, reserve, state
 from wwwserve.market.autoscaler.reserve_state import Bills
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records, dtype_of
@@ -70,6 +70,8 @@ class Autoscaler:
             node.target = self.limits.reserve_target if len(self.all.replicas) <= 1 and not node.on_demand else 0.0
             node.headroom = self.limits.reserve_headroom
             node.keeps_headroom = int(self.limits.keeps_headroom)
+            node.as_trained = int(self.limits.as_trained)
+            node.formula_inside = int(self.limits.formula_inside)
             if not node.target:
                 node.in_reserve = node.must_start = 0
                 node.credit_shortage = 0.0
@@ -164,6 +166,10 @@ class Autoscaler:
         for engine in engines:
             decide.keep_after_start(engine.node, self.limits, now)
         return [on.AllStarted("the policy has changed")] if released else []
+
+    def hand_over(self, engines: Container[int], now: float) -> None:
+        for engine in self._engines:
+            handover.follow(engine.node, int(engine.index in engines), now)
 
     def doubt_demand(self, engines: Sequence[OwnEngine], until_s: float) -> None:
         for engine in engines:

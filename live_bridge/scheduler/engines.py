@@ -101,7 +101,7 @@ class OwnEngine:
         """What sizes the market's reserve now. A formula that asks for less than the demand is only a fallback."""
         if self.node.is_learned:
             return LEARNED
-        return FALLBACK if 0.0 < self.node.headroom < 1.0 else FORMULA
+        return FALLBACK if 0.0 < reserve.formula_headroom(self.node) < 1.0 else FORMULA
 
     def decider(self) -> str:
         """Name what has just started or released it. A reserve releases nothing itself: it allows the policy to."""

@@ -410,6 +410,8 @@ class LimitsConfigured:
     make_or_buy: bool = False  # as in the provider's record
     starts_warm: bool = False  # it trades, and publishes its forecasts in full, from the first request; False = as up to 0.12.0
     never_forwards: bool = False  # the owner has fixed that level, which the reserve's mask may hide from decisions
+    as_trained: bool = False  # this and the next as in the provider's record
+    formula_inside: bool = False
 
 
 @dataclass(slots=True)
@@ -456,6 +458,13 @@ class PolicyDecided:
     def levels(self) -> list[int]:
         """The levels of the first engine."""
         return [self.accept, self.forward, self.commit, *([] if self.price is None else [self.price])]
+
+
+@dataclass(slots=True)
+class HandedOver:
+    """From now on, the default provider decides for these engines, and the policy for all others."""
+
+    engines: Sequence[int]
 
 
 @dataclass(slots=True)
@@ -533,6 +542,7 @@ Event = (
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | EngineRefused | EngineAvoided | Message
+    | HandedOver
 )  # fmt: skip
 
 

@@ -16,7 +16,8 @@ import numpy as np
 
 from live_bridge.deployment.policy_warnings import difference_from_training as difference_from_training  # noqa: PLC0414 - it was here
 from live_bridge.deployment.user_code import as_config_error, import_user_code
-from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
+from wwwserve.agents.policies.handover import HandedOverPolicy, Standby, why_no_handover
+from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, OnnxPolicy, Policy, load
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     POLICY_FILE,
@@ -29,6 +30,7 @@ from wwwserve.agents.policies.registry import (
 from wwwserve.conf import ConfigError
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import PRICE, head_sizes, level_count, mask_indices
+from wwwserve.market.market_config import MarketConfig
 
 T = TypeVar("T")
 LOG = logging.getLogger(__name__)
@@ -70,6 +72,8 @@ class PolicyRunner:
         """Number of policies loaded before this one."""
         self.asked: tuple[int, object] = 0, None
         """`loads` at the latest query, and the policy's state before it: a replay can start by repeating that query."""
+        self.standby: Standby | None = None
+        """The default provider, if the policy is served as trained and can hand over."""
         self.decision_interval_s, self._seed = decision_interval_s, seed
         self._stalled: asyncio.Future[PolicyDecision] | None = None
         self.baseline = name if isinstance(name, LoadedPolicy) else load_policy(name, decision_interval_s, seed)
@@ -108,15 +112,18 @@ class PolicyRunner:
         if isinstance(card.get("config"), dict) and (difference := task_difference(card, "a live market", low_effort=False)):
             LOG.warning("policy %s %s", self.name, difference)
 
-    async def decide(self, observe: Callable[[], Seen]) -> PolicyDecision:
-        """Query the policy with the observation from `observe`; a late decision goes to `late`."""
+    async def decide(self, observe: Callable[[], Seen], handed_over: Sequence[int] = ()) -> PolicyDecision:
+        """Query the policy with the observation from `observe`; a late decision goes to `late`.
+
+        handed_over   the engines for which `standby` decides
+        """
         if self.baseline.controller == "paper":
             return PolicyDecision(None, None)
         if self._stalled is not None and not self._stalled.done():
             return PolicyDecision(None, "timeout")
         self.asked = self.loads, getattr(self.baseline.policy, "state", None)
         seen = observe()
-        asked = self._thread.ask(player_of(self.baseline, seen), seen)
+        asked = self._thread.ask(player_of(self.baseline, seen, self.standby, handed_over), seen)
         done, _ = await asyncio.wait((asked,), timeout=PATIENCE_S)
         if asked in done:
             return asked.result()
@@ -169,10 +176,19 @@ def _answer(asked: "asyncio.Future[PolicyDecision]", verdict: PolicyDecision) ->
         asked.set_result(verdict)
 
 
-def player_of(policy: LoadedPolicy, seen: Seen) -> Policy:
-    """In the open market, a policy without a price head plays at a fixed markup."""
+def standby_for(policy: LoadedPolicy, terms: MarketConfig) -> Standby | None:
+    """Load the default provider, if the policy can hand over to it."""
+    can_hand_over = why_no_handover(policy.policy, terms) is None
+    return Standby(policy.policy) if can_hand_over and isinstance(policy.policy, OnnxPolicy) else None
+
+
+def player_of(policy: LoadedPolicy, seen: Seen, standby: Standby | None = None, handed_over: Sequence[int] = ()) -> Policy:
+    """In the open market, a policy without a price head plays at a fixed markup. `standby` plays the engines `handed_over`."""
     observation, mask = seen
-    return policy.player_for(observation.shape[-1]) if level_count(PRICE, mask.shape[-1]) > 0 else policy.player
+    player = policy.player_for(observation.shape[-1]) if level_count(PRICE, mask.shape[-1]) > 0 else policy.player
+    if standby is None or not handed_over:
+        return player
+    return HandedOverPolicy(player, standby, np.isin(np.arange(len(observation)), handed_over))
 
 
 def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray, *, _log_level: int = logging.DEBUG) -> PolicyDecision:

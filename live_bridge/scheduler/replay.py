@@ -21,12 +21,13 @@ from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
 from live_bridge.scheduler.hosting import Hosting
 from live_bridge.scheduler.placement import Placement
-from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
+from live_bridge.scheduler.policy_runner import ask, load_policy, player_of, standby_for
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.routing import MarketRouter, PeerOnlyRouter
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
+from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.autoscaler.reserve_state import Bills
 from wwwserve.market.autoscaler.state import FleetState
@@ -100,6 +101,12 @@ def _add_never_forwards(scheduler: Scheduler) -> None:
         engine.never_forwards = False
 
 
+def _add_handover(scheduler: Scheduler) -> None:
+    scheduler.autoscaler.limits.as_trained = scheduler.autoscaler.limits.formula_inside = False
+    for engine in scheduler.engines:
+        engine.node.as_trained = engine.node.formula_inside = engine.node.handed_over = engine.node.is_outside = 0
+
+
 MIGRATIONS = {
     1: upgrade_scheduler,
     2: _move_into_parts,
@@ -108,6 +115,7 @@ MIGRATIONS = {
     5: _name_parts_in_placement,
     6: _add_measured_load,
     7: _add_never_forwards,
+    8: _add_handover,
 }
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)
@@ -225,6 +233,7 @@ class PolicyReplayer:
             self.asked(self._loads, scheduler)
 
     def _load(self, scheduler: Scheduler) -> LoadedPolicy:
+        self._standby: Standby | None = None
         loaded = load_policy(*self._as_then)
         loaded.adapt(scheduler.config.terms)
         register(loaded.quote.function)
@@ -241,7 +250,10 @@ class PolicyReplayer:
             self._loads, self._policy = loads, self._load(scheduler)
         if scheduler.autoscaler.awaits_demand:
             self._policy.policy.reset(self._as_then[1])
-        action, _, others = ask(player_of(self._policy, scheduler.seen), *scheduler.seen)
+        handed_over = [engine.index for engine in scheduler.engines if engine.node.handed_over]
+        if handed_over and self._standby is None:
+            self._standby = standby_for(self._policy, scheduler.config.terms)
+        action, _, others = ask(player_of(self._policy, scheduler.seen, self._standby, handed_over), *scheduler.seen)
         self._chosen = None if action is None else [*action, *others]
 
     def differs(self, action: list[Any]) -> str | None:

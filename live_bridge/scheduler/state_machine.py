@@ -173,6 +173,8 @@ class Scheduler:
                 if event.starts_engines:
                     out += self.autoscaler.start_for_new_policy(now)
                     out += self.placement.settle(now)
+            case on.HandedOver(engines):
+                self.autoscaler.hand_over(engines, now)
             case on.FallbackActive():
                 self._use_paper_rules(now)
                 out += self.placement.settle(now)

@@ -220,6 +220,10 @@ class SchedulerView:
     def target_attainment(self) -> float:
         return self._scheduler.autoscaler.limits.target_attainment
 
+    def handed_over(self) -> list[int]:
+        """Return the engines for which the default provider decides."""
+        return [engine.index for engine in self._scheduler.engines if engine.node.handed_over]
+
     def awaits_demand(self) -> bool:
         return self._scheduler.autoscaler.awaits_demand
 

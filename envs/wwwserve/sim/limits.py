@@ -24,7 +24,9 @@ def set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
     if setting.front_door == 0:
         node.target = setting.target_attainment
         node.headroom = setting.floor_headroom
-        node.keeps_headroom = int(node.headroom != reserve.HEADROOM)
+        node.keeps_headroom = setting.keeps_headroom
+        node.as_trained = setting.as_trained
+        node.formula_inside = setting.formula_inside
         node.make_or_buy = setting.make_or_buy if world.terms[0].payment_rule else 0
 
 

@@ -85,6 +85,9 @@ class SimConfig(Limits):
     admission: int  # as in market/admission.py
     admission_with_objectives: int  # likewise, for a provider whose users have ttft_s or tpot_s
     learn_profile: int
+    keeps_headroom: int  # this and the next two as in a provider's record
+    as_trained: int
+    formula_inside: int
     make_or_buy: int
     engine_slowdown: float  # this and the next as in the scenario
     engine_slowdown_spread: float

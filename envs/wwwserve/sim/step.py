@@ -16,7 +16,7 @@ from wwwserve.market import protocol
 from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE, has_price_head
 from wwwserve.market.action import first_illegal_action as first_illegal_action  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.action import replace_masked as replace_masked  # noqa: PLC0414 - programs import it from here
-from wwwserve.market.autoscaler import decide
+from wwwserve.market.autoscaler import decide, handover
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import NONE
 
@@ -43,6 +43,7 @@ def apply_actions(world: SimTables, network: int, actions: Any) -> None:
         price = actions[index, PRICE] if has_price_head(actions) else NONE
         decide.decide(fleet_of(world, network, range(index, index + 1)), index, decide.proposal_of(commit), now)
         protocol.apply_action(world, index, accept, actions[index, FORWARD], commit, now, price)
+        handover.follow(world.node[index], world.node[index].is_outside, now)
 
 
 @jit

@@ -217,10 +217,14 @@ def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
         if has_target and dispatch == "market"
         else {"learn_profile": False, "make_or_buy": False}
     )
-    return values | {
-        "admission": mode(has_token_objectives=False),
-        "admission_with_objectives": mode(has_token_objectives=has_target),
-    }
+    return (
+        limits.provider_fields()
+        | values
+        | {
+            "admission": mode(has_token_objectives=False),
+            "admission_with_objectives": mode(has_token_objectives=has_target),
+        }
+    )
 
 
 def _wave_values(scenario: Scenario) -> dict[str, Any]:

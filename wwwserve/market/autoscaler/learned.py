@@ -88,8 +88,13 @@ def has_history(node: Provider) -> bool:
 
 
 @jit
+def applies(node: Provider) -> bool:
+    return node.target > 0.0 and (node.formula_inside == 0 or node.handed_over == 1)
+
+
+@jit
 def is_due(node: Provider, now: float) -> bool:
-    return node.target > 0.0 and node.market_engines > 0 and now >= node.sized_s + INTERVAL_S - 1e-6
+    return applies(node) and node.market_engines > 0 and now >= node.sized_s + INTERVAL_S - 1e-6
 
 
 # -- inputs, in the order of INPUT_NAMES

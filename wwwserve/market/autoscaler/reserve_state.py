@@ -77,4 +77,8 @@ class Reserve(History, Bills):
     is_learned: int  # 1: `scale` sizes the reserve; 0: the formula does
     sized_s: float  # when the learned reserve was last queried
     keeps_headroom: int  # 1: the owner has set `headroom`, so the formula is a lower bound
+    as_trained: int  # 1: while its own policy decides, prices count in full and the forward level is not capped
+    formula_inside: int  # 1: the learned reserve applies only after a handover
+    handed_over: int  # 1: the default provider decides in place of its policy
+    is_outside: int  # 1: a simulated provider hands over after its next decision
     disabled: int  # mechanisms that an ablation turns off (benchmarks.reserve)

@@ -1,0 +1,69 @@
+"""Serves a policy as it was trained: while its inputs stay far outside the ranges on its card, the default provider decides.
+
+A node and the simulator share `Standby`, InputDrift and wwwserve/market/autoscaler/handover.py.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from wwwserve.agents.policies.inference import OnnxPolicy
+from wwwserve.agents.policies.interface import Actions, Policy
+from wwwserve.agents.policies.registry import OPEN_POLICY, folder_of
+from wwwserve.market.action import PRICE_LEVELS
+from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.observation import FLEET_VERSION
+
+
+def why_no_handover(policy: Policy, terms: MarketConfig) -> str | None:
+    """Return None if the policy can hand over in this market."""
+    if not isinstance(policy, OnnxPolicy) or not policy.card["observation"].get("ranges"):
+        return "it has no card with the ranges of its training"
+    if not terms.payment or policy.observation_version == FLEET_VERSION:
+        return "its game has no default provider"
+    if terms.markups != PRICE_LEVELS:
+        return "the default provider does not know this market's levels of price"
+    return None
+
+
+def was_trained_under_limits(card: Mapping[str, Any]) -> bool:
+    """The game of such a policy weighs prices by a target, as a node does anyway."""
+    match card:
+        case {"config": {"env": {"limits": {"target_attainment": float() | int(), **limits}}}}:
+            return not limits.get("as_trained")
+    return False
+
+
+class Standby:
+    """The default provider, beside a trained policy. It takes that policy's draws, so it has no state for a replay to restore."""
+
+    name = OPEN_POLICY
+
+    def __init__(self, policy: OnnxPolicy) -> None:
+        folder = folder_of(OPEN_POLICY)
+        assert folder is not None
+        self._policy = policy
+        self._default = OnnxPolicy(folder)
+
+    def take_over(self, levels: Actions, rows: np.ndarray, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        """Replace the `rows`, a mask, of the levels that the policy has just chosen."""
+        if not rows.any():
+            return levels
+        self._default.copy_draws(self._policy)
+        return np.where(rows[:, None], self._default.act(observation, mask), levels)
+
+
+class HandedOverPolicy:
+    """Asks the policy for all rows, so that its memory and draws go on, and the default provider for those handed over."""
+
+    def __init__(self, player: Policy, standby: Standby, rows: np.ndarray) -> None:
+        self._player = player
+        self._standby = standby
+        self._rows = rows
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._player.reset(decision_interval_s)
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        return self._standby.take_over(self._player.act(observation, mask), self._rows, observation, mask)

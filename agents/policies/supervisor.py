@@ -1,0 +1,115 @@
+"""Does for simulated providers under `env.limits.as_trained` what a node does around its policy, and counts who decides."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from wwwserve.agents.policies.handover import Standby, was_trained_under_limits, why_no_handover
+from wwwserve.agents.policies.inference import OnnxPolicy
+from wwwserve.agents.policies.input_drift import InputDrift
+from wwwserve.agents.policies.interface import Actions, Policy
+from wwwserve.agents.policies.registry import advised_reserve
+from wwwserve.conf.validation import warn_once
+from wwwserve.market.action import COMMIT, middle_price
+from wwwserve.market.observation import AT
+from wwwserve.market.power import RELEASE, START
+from wwwserve.reserve_model import LEARNED
+
+if TYPE_CHECKING:
+    from wwwserve.envs.batch import BatchedMarket
+
+
+@dataclass(frozen=True)
+class _Party:
+    """A policy and its rows in the batch. Only one that can hand over has the last two."""
+
+    policy: Policy
+    rows: np.ndarray
+    standby: Standby | None = None
+    drift: InputDrift | None = None
+
+
+class Supervisor:
+    """A batch calls it with the levels of each step, and takes those that it returns."""
+
+    def __init__(self, market: "BatchedMarket", policies: Sequence[Policy]) -> None:
+        """Take the policy of each provider of a network."""
+        size = market.networks * market.providers
+        self._parties: list[_Party] = []
+        self._fields: dict[str, np.ndarray] = {}
+        for policy in {id(policy): policy for policy in policies}.values():
+            rows = np.flatnonzero(np.tile([one is policy for one in policies], market.networks))
+            party = _Party(policy, rows)
+            if isinstance(policy, OnnxPolicy) and why_no_handover(policy, market.terms) is None:
+                party = replace(party, standby=Standby(policy), drift=InputDrift(policy.card, len(rows), market.observation_size))
+            self._parties.append(party)
+            for name, value in _fields_for(policy, market).items():
+                self._fields.setdefault(name, np.zeros(size, type(value)))[rows] = value
+        self._is_handed_over = np.zeros(size, bool)
+        self._left_on = np.ones(size, bool)  # by the previous decision
+        self._counts = np.zeros((3, size))  # decisions, those handed over, and those overridden
+        self.levels = np.zeros((size, len(market.action_names)), np.int64)
+        """Those of the latest step, whoever chose them."""
+
+    def __call__(self, market: "BatchedMarket", levels: Actions) -> Actions:
+        observations = market.observations.reshape(len(levels), -1)
+        masks = market.masks.reshape(len(levels), -1)
+        is_new = np.repeat(market.steps_taken() == 0, market.providers)
+        is_on = observations[:, AT.committed] > 0.0
+        self._is_handed_over[is_new] = False
+        self._counts[:, is_new] = 0.0
+        was_handed_over = self._is_handed_over.copy()
+        is_overridden = ~is_new & (is_on != self._left_on)
+        self.levels = levels = _with_price(levels, market)
+        for party in self._parties:
+            rows = party.rows
+            is_overridden[rows] |= _is_masked(party.policy, levels[rows], is_on[rows])
+            if party.standby and party.drift:
+                levels[rows] = party.standby.take_over(levels[rows], was_handed_over[rows], observations[rows], masks[rows])
+                party.drift.forget(is_new[rows])
+                party.drift.record(observations[rows], market.scenario.decision_interval_s)
+                self._is_handed_over[rows] = party.drift.is_outside.any(axis=1)
+        self._left_on = _runs(levels, is_on)
+        is_online = observations[:, AT.online] > 0.0
+        self._counts += is_online, is_online & was_handed_over, is_online & ~was_handed_over & is_overridden
+        market.write_providers(self._fields | {"is_outside": self._is_handed_over.astype(int)})
+        return levels
+
+    def shares(self, networks: int) -> dict[str, np.ndarray]:
+        """Return the metrics of each network's episode so far."""
+        decisions, handed_over, overridden = self._counts.reshape(3, networks, -1).sum(axis=2)
+        decisions = np.maximum(decisions, 1.0)
+        return {"handed_over_share": handed_over / decisions, "overridden_share": overridden / decisions}
+
+
+def _fields_for(policy: Policy, market: "BatchedMarket") -> dict[str, float]:
+    """Return the fields of a provider that follow the card of its policy."""
+    card, limits = getattr(policy, "card", None) or {}, market.scenario.limits
+    advised = advised_reserve(card)
+    if advised and limits.reserve and limits.reserve != advised:
+        name = getattr(policy, "name", "the policy")
+        warn_once(f"env.limits.reserve: is {limits.reserve}, but {name} advises {advised}; set it to null to follow the card")
+    fields = replace(limits, reserve=limits.reserve or advised or LEARNED).provider_fields()
+    return fields | {"as_trained": int(not was_trained_under_limits(card))}
+
+
+def _with_price(levels: Actions, market: "BatchedMarket") -> Actions:
+    """Copy levels. Without one of price, they get that of the fixed markup, since the default provider states its own."""
+    if levels.shape[1] == len(market.action_names):
+        return levels.copy()
+    return np.column_stack([levels, np.full(len(levels), middle_price(len(market.terms.markups)))])
+
+
+def _runs(levels: Actions, is_on: np.ndarray) -> np.ndarray:
+    return np.where(is_on, levels[:, COMMIT] != RELEASE, levels[:, COMMIT] == START)
+
+
+def _is_masked(policy: Policy, levels: Actions, is_on: np.ndarray) -> np.ndarray:
+    """Whether a trained policy would have routed otherwise, or switched its engine, with the same draws and no mask."""
+    unmasked = policy.unmasked_levels() if isinstance(policy, OnnxPolicy) else None
+    if unmasked is None or len(unmasked) != len(levels):
+        return np.zeros(len(levels), bool)
+    routes_otherwise = (unmasked[:, :COMMIT] != levels[:, :COMMIT]).any(axis=1)
+    return np.asarray(routes_otherwise | (_runs(unmasked, is_on) != _runs(levels, is_on)))
