@@ -18,6 +18,7 @@ from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_run import CONFIG_FILE, INPUTS_FILE, STAMP_FILE, STATE_FILE, StoredRun
 from wwwserve.conf.validation import warn_once
+from wwwserve.former_names import without_unused
 from wwwserve.packages import version
 
 CHECKPOINT_FILE = "checkpoint.pt"
@@ -59,8 +60,8 @@ def store_settings(folder: Path, settings: Mapping[str, Any], earlier: Path | No
 
 
 def auto_folder(settings: object) -> Path:
-    """Name the folder of a run with resume=auto that was given none."""
-    return Path("runs/auto", digest(settings, ())[:12])
+    """Name the folder of a run with resume=auto that was given none. A setting that 0.13.0 lacked counts only if it is on."""
+    return Path("runs/auto", digest(without_unused(settings, {"as_trained": (False,)}), ())[:12])
 
 
 def checkpoint_files(folder: Path, after_steps: int = -1) -> list[Path]:
