@@ -8,16 +8,17 @@ import numpy as np
 from benchmarks.virtual_schedulers.network import Network, Node, Outcome
 from live_bridge.config import NodeSettings
 from live_bridge.engine.limits import limits_for, scheduler_config
-from live_bridge.engine.reserve import query_reserve
+from live_bridge.engine.reserve import query_reserve, reserve_model_for
 from live_bridge.execution.sizes import Size, SizeEstimator, Source
 from live_bridge.peers.delegation_server import DOUBT_S
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
+from live_bridge.scheduler.policy_runner import ask, load_policy, player_of, standby_for
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
 from live_bridge.scheduler.view import SchedulerView
 from live_bridge.tools.cluster_config import settings_of
 from live_bridge.tools.scenario import FINISHED, UNFINISHED, EngineCosts, Episode, RunResult, client_of, rows
+from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.conf import validate
 from wwwserve.market import ledger
 from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE
@@ -44,6 +45,10 @@ class Provider(Node):
         self._executing: dict[str, tuple[float, str]] = {}  # since when, and at which peer
         self._policy = load_policy(settings.policy, settings.decision_interval_s, key & 0x7FFF_FFFF)
         self._policy.adapt(network.terms)
+        self._reserve = reserve_model_for(settings)
+        may_hand_over = settings.capacity.as_trained and settings.reserve_target
+        self._standby = standby_for(self._policy, network.terms) if may_hand_over else None
+        self._drift: InputDrift | None = None
         cost_per_s = settings.engine.cost_per_hour / (HOUR_S * episode.reward.miss_cost)
         rent = cost_per_s, settings.may_release, config.profile.start_s
         self.tell(limits_for(settings))
@@ -66,17 +71,23 @@ class Provider(Node):
     def tick(self, span_s: float) -> None:
         super().tick(span_s)
         self.end_starts()
-        reserve = self.settings.capacity.reserve_model
-        if reserve and learned.is_due(self.scheduler.node, self.network.now):
-            self.tell(query_reserve(reserve, self.scheduler.engines[0]))
+        if self._reserve and learned.is_due(self.scheduler.node, self.network.now):
+            self.tell(query_reserve(self._reserve, self.scheduler.engines[0]))
         if self.scheduler.node.power != RELEASED:
             self.running_s += span_s
 
     def _decide(self) -> None:
         self.tell(on.PolicyQueried(0, self.network.terms.observation_version))
-        levels = ask(player_of(self._policy, self.scheduler.seen), *self.scheduler.seen).action
+        seen, handed_over = self.scheduler.seen, self._view.handed_over()
+        levels = ask(player_of(self._policy, seen, self._standby, handed_over), *seen).action
         assert levels is not None
         self.tell(on.PolicyDecided(levels[ACCEPT], levels[FORWARD], levels[COMMIT], (), *levels[PRICE:]))
+        if self._standby:
+            self._drift = self._drift or InputDrift(getattr(self._policy.policy, "card", {}), *seen[0].shape)
+            self._drift.record(seen[0], self.settings.decision_interval_s)
+            outside = [0] if self._drift.is_outside.any() else []
+            if outside != handed_over:
+                self.tell(on.HandedOver(outside))
 
     def arrive(self, request: str) -> None:
         spec = self.network.requests[request]

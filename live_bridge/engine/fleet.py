@@ -33,7 +33,7 @@ from live_bridge.engine.limits import limits_for
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.periodic import cancel_all, every
 from live_bridge.engine.pool import EnginePool
-from live_bridge.engine.reserve import LearnedReserve
+from live_bridge.engine.reserve import LearnedReserve, reserve_model_for
 from live_bridge.engine.state_file import StateFile
 from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
@@ -47,7 +47,7 @@ from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
-from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED, load_reserve
+from wwwserve.reserve_model import FALLBACK, FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
@@ -160,9 +160,7 @@ class EngineManager:
     def _set_limits(self, settings: NodeSettings) -> None:
         capacity = self._capacity = settings.capacity
         limits = limits_for(settings, at_start=self._node.settings)
-        self._reserve.model = capacity.reserve_model if limits.reserve_target else None
-        if limits.reserve_target and limits.formula_inside:
-            self._reserve.model = load_reserve("capacity.reserve", LEARNED)
+        self._reserve.model = reserve_model_for(settings)
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
             terms = self._runner.config.terms
             way_out = f"use the policy {advised_policy(settings, terms)}" if terms.payment else "set market=open"

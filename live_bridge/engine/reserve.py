@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import orjson
 
+from live_bridge.config import NodeSettings
 from live_bridge.private_files import write_private
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
@@ -20,7 +21,7 @@ from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market.autoscaler import learned
 from wwwserve.market.autoscaler.reserve_state import History
 from wwwserve.market.jit import dtype_of
-from wwwserve.reserve_model import ReserveModel
+from wwwserve.reserve_model import LEARNED, ReserveModel, load_reserve
 
 HISTORY_FILE = "reserve.json"
 _SHAPES = {name: field[0].shape for name, field in (dtype_of(History).fields or {}).items()}
@@ -92,6 +93,14 @@ class LearnedReserve:
         if fallback != self.fallback:
             self._tell(f"reserve: using the formula, since {fallback}" if fallback else "reserve: using the learned reserve", level)
         self.fallback = fallback
+
+
+def reserve_model_for(settings: NodeSettings) -> ReserveModel | None:
+    """Return the model that may size the reserve. A policy that is served as trained under a formula needs one after a handover."""
+    capacity = settings.capacity
+    if not settings.reserve_target:
+        return None
+    return capacity.reserve_model or (load_reserve("capacity.reserve", LEARNED) if capacity.as_trained else None)
 
 
 def save_histories(data_dir: Path, histories: Mapping[str, Mapping[str, Any]]) -> None:
