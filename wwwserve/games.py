@@ -19,6 +19,7 @@ class Game:
     score: str  # the metric that sweeps optimise
     rules: tuple[str, ...]  # built-in policies that were written for this game
     best_rule: str = ""  # in the default scenario; a run's verdict is against it
+    rival: str = ""  # the best rule there that a node can run; runs, the README and checks state their lead over it
     other_baselines: tuple[str, ...] = ()
     curve_baselines: tuple[str, ...] = ()  # on a learning curve; that of a fleet shows its first two baselines
     policy: str  # a node's default
@@ -113,6 +114,7 @@ OPEN = Game(
     score="welfare",
     rules=("pricing_rule",),
     best_rule=TUNED_OPEN_RULES[0],
+    rival=TUNED_OPEN_RULES[1],
     other_baselines=ELASTIC.baselines + TUNED_OPEN_RULES,
     curve_baselines=ELASTIC.curve_baselines,
     policy="ppo_provider_v4",

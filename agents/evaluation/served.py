@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,6 +31,7 @@ class Deployment:
     label: str
     policy: str  # a name or a folder
     reserve: str = LEARNED  # empty = only the scenario's limits
+    as_trained: bool = False
 
 
 def control(terms: MarketConfig) -> Deployment:
@@ -53,6 +54,10 @@ class ServedResult:
     gpu_cost: Array  # over that of always on
     rewards: Array  # (episodes, providers), without shaping
     rent: Array  # likewise: the cost of a GPU that always runs, in units of the reward
+    handed_over: Array = field(default_factory=lambda: np.zeros(0))  # share of the decisions
+
+    def metrics(self) -> dict[str, Array]:
+        return {"slo_attainment": self.attainment, "gpu_cost": self.gpu_cost, "welfare": self.rewards.sum(axis=1)}
 
     def gain_over(self, other: "ServedResult", providers: int | None = None) -> Array:
         """Return the gain of the first `providers`, as a share of their rent."""
@@ -73,8 +78,9 @@ def play_served(
 ) -> ServedResult:
     """Play a deployment on all providers, or only on the first `among` others that have a learned reserve."""
     limits = simulation.env.limits
-    limits = replace(limits, **served_limits(vars(limits)) | {"reserve": (among or deployment).reserve})
     if deployment.reserve:
+        chosen = {"reserve": (among or deployment).reserve, "as_trained": limits.as_trained or deployment.as_trained}
+        limits = replace(limits, **served_limits(vars(limits)) | chosen)
         simulation = Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)
     if among:
@@ -89,7 +95,8 @@ def play_served(
         trajectory = play_episodes(market, policy)
         score = score_episodes(market, trajectory)
         rent = simulation.env.reward.gpu_cost * market.engines()["always_on_dollars"]
-        parts.append((1.0 - score.missed_share, score.gpu_cost, trajectory.unshaped_rewards, rent))
+        handed_over = market.supervisor.shares(len(chunk))["handed_over_share"] if market.supervisor else np.zeros(len(chunk))
+        parts.append((1.0 - score.missed_share, score.gpu_cost, trajectory.unshaped_rewards, rent, handed_over))
     return ServedResult(deployment, *map(np.concatenate, zip(*parts, strict=True)))
 
 

@@ -1,11 +1,12 @@
 """What a run prints, writes and logs once its policy is evaluated."""
 
+import json
 import time
 from dataclasses import asdict, replace
 from itertools import islice
 from pathlib import Path
 
-from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import write_json
@@ -19,6 +20,7 @@ from wwwserve.agents.policies.registry import folder_of, policy_files, read_card
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.commands import shipped_market
+from wwwserve.agents.training.leads import Leads
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Wandb
@@ -70,6 +72,13 @@ def report_scores(
         tracker.picture("eval/demand", picture, steps)
     if run.table_episodes:
         _report_tables(run, subject, result, tracker)
+
+
+def report_leads(leads: Leads, result: Result, tracker: Tracker) -> None:
+    """Add them to evaluation.json, and log them."""
+    file = result.folder / "evaluation.json"
+    write_results(file, json.loads(file.read_bytes()) | {"rival": leads.to_json()})
+    tracker.log(leads.metrics(), result.agent_steps)
 
 
 def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
@@ -125,8 +134,9 @@ def report(
     tracker: Tracker,
     *notes: str,
     verdict: Comparison | None = None,
+    leads: Leads | None = None,
 ) -> None:
-    """Draw and log report.png, and print its sentences, `notes` among them."""
+    """Draw and log report.png, and print its sentences, `notes` among them. The `leads` head the picture, and end the text."""
     from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves  # loads matplotlib
     from wwwserve.agents.evaluation.report.figure import EXPORTED, draw_report
 
@@ -150,10 +160,15 @@ def report(
     title = f"{result.subject}, simulated in env={run.env.name}"
     if market := shipped_market(run):
         title += f" market={market}"
-    if draw_report(path, title, sentences, curves, comparison, behaviour):
+    headline = [verdict] if verdict and not comparison.is_served else []
+    lead_sentences = leads.sentences() if leads else []
+    if leads:
+        headline = [leads.as_trained, leads.unlimited]
+        comparison = replace(comparison, reference=leads.unlimited.reference)
+    if draw_report(path, title, [*lead_sentences, *sentences], curves, comparison, behaviour, headline):
         tracker.picture("eval/report", path, result.agent_steps)
         print(f"report: {path}, and evaluation.json beside it")
-    print("", *sentences, "", sep="\n")
+    print("", *sentences, *lead_sentences, "", sep="\n")
 
 
 def _exported_point(run: RunConfig, policy: Path, last: tuple[float, float]) -> tuple[float, float]:

@@ -11,7 +11,8 @@ from wwwserve.agents.policies.policy import load, load_trained
 from wwwserve.agents.policies.registry import policy_files, suffix_of
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.baselines import evaluating_baselines
-from wwwserve.agents.training.outputs import play_verdict, publish, report, report_scores, score_quote
+from wwwserve.agents.training.leads import play_rival
+from wwwserve.agents.training.outputs import play_verdict, publish, report, report_leads, report_scores, score_quote
 from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe_of
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.resume import AUTO, WARM_START_COPY, earlier_folder
@@ -91,8 +92,10 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     verdict = play_verdict(run, policy, began_cpu_s)
     report_scores(run, subject, result, tracker, verdict)
     advice = recipe.advise(policy, tracker, trained.steps)
+    if leads := play_rival(run, policy, verdict, advice):
+        report_leads(leads, result, tracker)
     policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
-    report(run, subject, result, behaviour, advice, tracker, *notes, verdict=verdict)
+    report(run, subject, result, behaviour, advice, tracker, *notes, verdict=verdict, leads=leads)
     print(recipe.commands(policy, folder, advice))
     return replace(result, policy=policy)
 

@@ -7,9 +7,9 @@ import numpy as np
 from benchmarks.published import TUNED, Found, benchmark, kept
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.statistics import Array, Estimate, cell, crossed, estimate, mean
-from wwwserve.agents.policies.registry import TUNED_OPEN_RULES
+from wwwserve.games import OPEN
 
-CENTRAL_RULE, NODE_RULE = TUNED_OPEN_RULES
+CENTRAL_RULE, NODE_RULE = OPEN.best_rule, OPEN.rival
 FORMATS = {"attainment": ".1%", "gpu_cost": ".0%", "welfare": ",.0f"}
 Scores = Mapping[str, Mapping[str, Array]]
 """Policy -> metric -> (training runs, episodes)."""

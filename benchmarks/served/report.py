@@ -8,10 +8,13 @@ from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.served import standard_error
 from wwwserve.agents.evaluation.statistics import Array, cell
 from wwwserve.agents.policies.registry import OPEN_POLICY
+from wwwserve.games import OPEN
+from wwwserve.reserve_model import FALLBACK
 
 CONTROL = "constant"
+AS_TRAINED, WAVES, SLOW = "as trained", "waves", "slow"
 _HEADLINE = {
-    "as trained": ("PPO with the formula, as trained", "none"),
+    "as trained": ("PPO with the formula", "none"),
     "fallback": ("PPO with the formula", "fallback"),
     "learned": ("PPO with the formula", "learned"),
     OPEN_POLICY: ("shipped provider", "learned"),
@@ -45,6 +48,52 @@ def providers_table(results: Found) -> str:
     ]
     rows.append(["mean", *(f"{gain:+.3f}" for gain in gains.mean(axis=(0, 2)))])
     return markdown(["gain", *(name.replace("seed_", "seed ") if "seed_" in name else f"`{name}`" for name in names)], rows)
+
+
+def scores_of(results: Found, market: str, policy: str, limits: str) -> dict[str, Array]:
+    """Return metrics as (training runs, episodes), from the results of `python -m benchmarks.served.as_trained`."""
+    runs = [row["scores"] for row in results["rows"] if (row["market"], row["policy"], row["limits"]) == (market, policy, limits)]
+    return {key: np.array([run[key] for run in runs]) for key in runs[0]}
+
+
+def lead_over_rival(results: Found, policy: str, limits: str) -> str:
+    """The rival gets whichever of its two limits gives it more."""
+    rivals = (scores_of(results, WAVES, OPEN.rival, one) for one in (AS_TRAINED, FALLBACK))
+    scores = {"own": scores_of(results, WAVES, policy, limits), "rival": max(rivals, key=lambda one: one["welfare"].mean())}
+    return cell(lead(scores, "own", "rival"), "+z,.0f")
+
+
+def as_trained_tables(results: Found) -> str:
+    def rows_in(market: str) -> dict[tuple[str, str], dict[str, Array]]:
+        keys = ((row["policy"], row["limits"]) for row in results["rows"] if row["market"] == market)
+        return {key: scores_of(results, market, *key) for key in keys}
+
+    def handed_over(scores: dict[str, Array]) -> str:
+        return f"{scores['handed_over'].mean():.1%}"
+
+    inside = [
+        [f"`{policy}`", limits, *format_means(own), lead_over_rival(results, policy, limits), handed_over(own)]
+        for (policy, limits), own in rows_in(WAVES).items()
+    ]
+    outside, gains = [], []
+    for market in dict.fromkeys(row["market"] for row in results["rows"] if row["market"] not in {WAVES, SLOW}):
+        own, constant = rows_in(market).values()
+        gains.append((own["welfare"] - constant["welfare"]) / constant["rent"])
+        gain = f"{gains[-1].mean():+.3f} ±{standard_error(gains[-1].mean(axis=0)):.3f}"
+        outside.append([market, f"{own['attainment'].mean():.2%}", format_means(own)[1], gain, handed_over(own)])
+    outside.append(["mean", "", "", f"{np.mean(gains):+.3f}", ""])
+    slow = " and ".join(
+        f"{own['attainment'].mean():.1%} {'' if limits == AS_TRAINED else 'under '}{limits}"
+        for (_, limits), own in rows_in(SLOW).items()
+    )
+    by_seed = " / ".join(f"{one:,.0f}" for one in next(iter(rows_in(WAVES).values()))["welfare"].mean(axis=1))
+    return "\n\n".join(
+        [
+            markdown(["in `waves`", "limits", "attainment", "GPU cost", "welfare", "lead over the rule", "handed over"], inside),
+            f"The welfare of the first row by seed is {by_seed}. On engines that are 30% slower, it attains {slow}.",
+            markdown(["on recorded demand", "attainment", "GPU cost", "gain over the constant", "handed over"], outside),
+        ]
+    )
 
 
 def _advised(run: Found) -> Found:

@@ -1,6 +1,7 @@
 """The report of a run says what its evaluation measured."""
 
 import json
+import re
 from itertools import combinations
 
 import numpy as np
@@ -15,7 +16,9 @@ from wwwserve.agents.evaluation.report.behaviour import BehaviourRecorder
 from wwwserve.agents.evaluation.report.labels import label_points
 from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
 from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import read_card
 from wwwserve.agents.training import curve
 from wwwserve.envs.config_files import Simulation, scenario, terms
 
@@ -101,7 +104,7 @@ def test_only_heads_with_an_effect_are_shown(policy, market, heads):
 
 @pytest.mark.e2e
 def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(RunConfig, "baselines", ["pricing_autoscaler"])
+    monkeypatch.setattr(RunConfig, "baselines", ["pricing_autoscaler", "tuned_pricing_rule"])
     small = "env=tiny tracking=none eval_seeds=2 curve_seeds=2 agents.networks=2 agents.rollout=4 agents.steps=72"
     run = configure(RunConfig, [*small.split(), "quote_search.pairs=2", "agents.warm_start=ppo_router", "agents.hidden=[]"])
     policy = train(run, tmp_path).policy
@@ -113,6 +116,16 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_pat
     lead = welfare(policy, run.eval_first_seed, 16) - welfare("pricing_autoscaler", run.eval_first_seed, 16)
     assert (stored["seeds"], stored["verdict"]["lead"][0]) == (2, pytest.approx(lead, rel=1e-5))
     assert "In 144 agent-steps" in out and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in out
+    reserve = read_card(policy)["advice"]["reserve"]
+    rival = Deployment("rival", "tuned_pricing_rule", "fallback", stored["rival"]["rule_as_trained"])
+    served = [
+        play_served(run, one, 16, run.eval_first_seed).rewards.sum()
+        for one in (Deployment("own", str(policy), reserve, True), rival)
+    ]
+    unlimited = welfare(policy, run.eval_first_seed, 16) - welfare("tuned_pricing_rule", run.eval_first_seed, 16)
+    leads = [stored["rival"][f"lead_{name}"][0] for name in ("as_trained", "without_limits")]
+    assert leads == pytest.approx([(served[0] - served[1]) / 16, unlimited], rel=1e-5)
+    assert re.search(r"Served as trained on 16 .*tuned_pricing_rule.*\nWithout limits on 16 .*\n\nwatch it", out)
     own = stored["policies"]["ppo_tiny"]
     assert own["agent_steps"] == 66_883_840 + 144
     assert own["learned_quote"] == load(policy).has_learned_quote == ("learned quote: ppo_tiny" in out)

@@ -63,9 +63,18 @@ HEAD_TITLES = {
 
 @optional_figure("report.png")
 def draw_report(
-    path: Path, title: str, sentences: Sequence[str], curves: Curves, comparison: Comparison, behaviour: Behaviour
+    path: Path,
+    title: str,
+    sentences: Sequence[str],
+    curves: Curves,
+    comparison: Comparison,
+    behaviour: Behaviour,
+    headline: Sequence[Comparison] = (),
 ) -> Path:
-    """Write a PNG file. Panels have fixed positions, because labels are placed by pixel."""
+    """Write a PNG file. Panels have fixed positions, because labels are placed by pixel.
+
+    headline   what the first sentences state, if they have other episodes than `comparison`; the bars show these
+    """
     with rc_context(STYLE):
         figure = Figure(figsize=(15, 11), dpi=110)
         FigureCanvasAgg(figure)
@@ -76,8 +85,8 @@ def draw_report(
         for x, y, question in ((0.02, 0.84, "Did it learn?"), (0.34, 0.84, "Is it good?"), (0.02, 0.435, "What does it do?")):
             figure.text(x, y, question, fontsize=15, fontweight="bold")
         _learning(figure.add_axes((0.055, 0.535, 0.26, 0.27)), curves, comparison)
-        _trade_off(figure.add_axes((0.38, 0.535, 0.295, 0.27)), comparison)
-        _ranking(figure.add_axes((0.795, 0.535, 0.14, 0.27)), comparison)
+        _trade_off(figure.add_axes((0.38, 0.535, 0.295, 0.27)), comparison, names_episodes=bool(headline))
+        _ranking(figure.add_axes((0.795, 0.535, 0.14, 0.27)), headline or [comparison])
         _episode(figure, behaviour, ", not as served" if comparison.is_served else "")
         _heads(figure, behaviour)
         save(figure, path)
@@ -139,7 +148,7 @@ def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
     axes.set_xlabel("agent-steps")
 
 
-def _trade_off(axes: Axes, comparison: Comparison) -> None:
+def _trade_off(axes: Axes, comparison: Comparison, *, names_episodes: bool) -> None:
     cost, service = comparison.trade_off
     points = {name: (comparison.mean(name, cost), comparison.mean(name, service)) for name in comparison.metrics}
     points = {name: point for name, point in points.items() if np.isfinite(point).all()}  # no sale, no price
@@ -148,7 +157,7 @@ def _trade_off(axes: Axes, comparison: Comparison) -> None:
         size = 12 if name == comparison.subject else 8
         axes.plot(*point, "o", color=colours[name], markersize=size, markeredgecolor="white", zorder=3)
     axes.set_title(f"{AXIS_LABELS[service]} (top left is best{' for users' if cost == 'price' else ''})")
-    axes.set_xlabel(AXIS_LABELS[cost])
+    axes.set_xlabel(AXIS_LABELS[cost] + (f"\nall baselines, on the first {comparison.episodes} episodes" if names_episodes else ""))
     axes.margins(0.2, 0.16)
     axes.locator_params(nbins=6, steps=[1, 2, 5, 10])
     low, high = axes.get_ylim()
@@ -158,23 +167,31 @@ def _trade_off(axes: Axes, comparison: Comparison) -> None:
     label_points(axes, points, colours)
 
 
-def _ranking(axes: Axes, comparison: Comparison) -> None:
-    reference = comparison.reference or comparison.subject
-    ranked = sorted(comparison.metrics, key=lambda name: comparison.mean(name, "welfare"))
-    for row, name in enumerate(ranked):
-        gain, colour = comparison.gain(name, reference), _colour(comparison, name)
-        axes.plot([gain.low, gain.high], [row, row], color=colour, linewidth=1.6)
-        axes.plot(gain.point, row, "o", color=colour, markersize=5)
-        for x, text in ((-0.03, textwrap.fill(name, 22)), (1.34, f"{comparison.mean(name, 'welfare'):,.0f}")):
-            axes.text(x, row, text, color=colour, fontsize=10, ha="right", va="center", transform=axes.get_yaxis_transform())
+def _ranking(axes: Axes, comparisons: Sequence[Comparison]) -> None:
+    """Draw a group of rows for each comparison, the first at the top. All have the same episodes and reference."""
+    reference = comparisons[0].reference or comparisons[0].subject
+    style: dict[str, Any] = {"fontsize": 10, "ha": "right", "va": "center", "transform": axes.get_yaxis_transform()}
+    row = 0
+    for comparison in reversed(comparisons):
+        means = {name: comparison.mean(name, "welfare") for name in comparison.metrics}
+        for name in sorted(means, key=means.__getitem__):
+            gain, colour = comparison.gain(name, reference), _colour(comparison, name)
+            axes.plot([gain.low, gain.high], [row, row], color=colour, linewidth=1.6)
+            axes.plot(gain.point, row, "o", color=colour, markersize=5)
+            axes.text(-0.03, row, textwrap.fill(name, 22), color=colour, **style)
+            axes.text(1.34, row, f"{means[name]:,.0f}", color=colour, **style)
+            row += 1
+        if comparison.condition:
+            axes.text(-0.03, row, textwrap.fill(comparison.condition, 18), fontweight="bold", **style)
+            row += 1
     axes.axvline(0.0, color=RED, linewidth=0.8, linestyle="--", zorder=1)
-    axes.set_yticks(range(len(ranked)), [])
-    axes.set_ylim(-0.6, len(ranked) - 0.4)
+    axes.set_yticks(range(row), [])
+    axes.set_ylim(-0.6, row - 0.4)
     axes.tick_params(left=False)
     axes.spines["left"].set_visible(False)
     axes.locator_params("x", nbins=3)
     axes.xaxis.set_major_formatter("{x:,g}")
-    axes.set_title(f"Mean welfare of {comparison.episodes} episodes")
+    axes.set_title(f"Mean welfare of {comparisons[0].episodes} episodes")
     axes.set_xlabel(f"minus {reference},\nwith 95% interval")
 
 

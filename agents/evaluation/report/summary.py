@@ -19,6 +19,7 @@ class Comparison:
     reference: str | None
     reference_role: str
     is_served: bool = False
+    condition: str = ""  # the limits, where a report has several comparisons
 
     @classmethod
     def with_baselines(cls, evaluation: Evaluation, subject: str) -> "Comparison":
@@ -29,15 +30,16 @@ class Comparison:
 
     @classmethod
     def as_served(cls, results: Sequence[ServedResult], subject: Deployment, shipped: Deployment) -> "Comparison":
-        metrics = {
-            _name(one.deployment): {"slo_attainment": one.attainment, "gpu_cost": one.gpu_cost, "welfare": one.rewards.sum(axis=1)}
-            for one in results
-        }
+        metrics = {_name(one.deployment): one.metrics() for one in results}
         return cls(metrics, _name(subject), _name(shipped), "the shipped provider", is_served=True)
 
     @property
     def episodes(self) -> int:
         return len(self.metrics[self.subject]["welfare"])
+
+    @property
+    def lead(self) -> statistics.Estimate:
+        return self.gain(self.subject, self.reference or self.subject)
 
     @property
     def trade_off(self) -> tuple[str, str]:
@@ -71,7 +73,7 @@ def describe_verdict(verdict: Comparison, table: Comparison) -> list[str]:
     """State the result of many episodes against one rule, and what the table's fewer episodes add."""
     subject, rule, best = verdict.subject, str(verdict.reference), table.reference
     service = f"it {_service(table, subject)}; {rule} {_service(table, rule, is_brief=True)}"
-    sentences = [describe_result(verdict)[0], f"On the first {table.episodes}, {service}."]
+    sentences = [describe_lead(verdict), f"On the first {table.episodes}, {service}."]
     if best and best != rule:
         welfare = f"{table.mean(best, 'welfare'):,.0f} against the policy's {table.mean(subject, 'welfare'):,.0f}"
         sentences.append(f"On those, the best baseline is {best}, with {welfare}.")
@@ -79,13 +81,22 @@ def describe_verdict(verdict: Comparison, table: Comparison) -> list[str]:
 
 
 def describe_result(comparison: Comparison) -> list[str]:
+    subject, reference = comparison.subject, comparison.reference
+    service = f"It {_service(comparison, subject)}"
+    if reference is not None and comparison.episodes >= 2:
+        service += f"; {reference} {_service(comparison, reference, is_brief=True)}"
+    return [describe_lead(comparison), f"{service}."]
+
+
+def describe_lead(comparison: Comparison) -> str:
     """A policy is ahead or behind only if the interval of the paired difference excludes 0."""
     subject, reference = comparison.subject, comparison.reference
-    opening = f"{'As served on' if comparison.is_served else 'On'} {comparison.episodes} evaluation episodes, {subject}"
+    condition = comparison.condition or ("As served" if comparison.is_served else "")
+    opening = f"{f'{condition} on' if condition else 'On'} {comparison.episodes} evaluation episodes, {subject}"
     welfare = comparison.mean(subject, "welfare")
     if reference is None or comparison.episodes < 2:
-        return [f"{opening} has a welfare of {welfare:,.0f}.", f"It {_service(comparison, subject)}."]
-    gain = comparison.gain(subject, reference)
+        return f"{opening} has a welfare of {welfare:,.0f}."
+    gain = comparison.lead
     has_buyers = "demand_served" in comparison.trade_off  # welfare leaves out their surplus, so competition lowers it
     verdict = "does not differ clearly from"
     if gain.low > 1e-6:
@@ -93,12 +104,11 @@ def describe_result(comparison: Comparison) -> list[str]:
     elif gain.high < -1e-6:
         verdict = "earns providers less than" if has_buyers else "loses to"
     spec = "+,.0f" if min(abs(gain.low), abs(gain.high)) >= 1 else "+,.2f"
-    result = (
+    return (
         f"{opening} {verdict} {comparison.reference_role}, {reference}: "
         f"welfare {welfare:,.0f} against {comparison.mean(reference, 'welfare'):,.0f} "
         f"({gain.point:{spec}}, 95% interval {gain.low:{spec}} to {gain.high:{spec}})."
     )
-    return [result, f"It {_service(comparison, subject)}; {reference} {_service(comparison, reference, is_brief=True)}."]
 
 
 def _service(comparison: Comparison, policy: str, *, is_brief: bool = False) -> str:

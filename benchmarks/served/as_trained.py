@@ -1,0 +1,73 @@
+"""Scores policies that are served as trained, inside and outside their training. Rows are cached in runs/served."""
+
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from benchmarks.measure import command_line
+from benchmarks.quote.report import ROUTER, TRAINED
+from benchmarks.served.__main__ import CONTROL, MARKETS, SEED
+from benchmarks.served.report import AS_TRAINED, SLOW, WAVES, as_trained_tables
+from benchmarks.study import cached, simulation_of
+from wwwserve import Simulation, scenario
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.evaluation.served import Deployment, play_served
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.registry import advised_reserve, read_card
+from wwwserve.agents.training.batches import windows_of
+from wwwserve.games import OPEN
+from wwwserve.reserve_model import FALLBACK
+
+EPISODES, SLOW_EPISODES, WINDOWS = 512, 48, 8
+WINDOW_S = 3 * 3600.0
+
+
+def play(simulation: Simulation, deployment: Deployment, episodes: int) -> dict[str, Any]:
+    result = play_served(simulation, deployment, episodes, SEED)
+    columns = {"attainment": result.attainment, "gpu_cost": result.gpu_cost, "welfare": result.rewards.sum(axis=1)}
+    columns |= {"rent": result.rent.sum(axis=1), "handed_over": result.handed_over}
+    return {name: np.round(values, 4).tolist() for name, values in columns.items()}
+
+
+def cases(trained: list[Deployment]) -> Iterator[tuple[str, Simulation, Deployment, int]]:
+    """Yield the name of a market, its simulation, what is served there, and the number of episodes."""
+    waves = scenario("waves")
+    others = [Deployment(name, name, FALLBACK, is_on) for name in (OPEN.rival, ROUTER) for is_on in (True, False)]
+    for deployment in *trained, *others:
+        yield WAVES, simulation_of(waves, {}), deployment, EPISODES
+    for market in MARKETS:
+        days = simulation_of(windows_of(scenario(str(market)), WINDOW_S), {"market.initial_credit": 100_000_000})
+        for deployment in *trained, CONTROL:
+            yield market.stem, days, deployment, WINDOWS
+    for one in trained:
+        for deployment in one, Deployment(one.label, one.policy, FALLBACK):
+            yield SLOW, simulation_of(waves, {"env.engine_slowdown": 1.3}), deployment, SLOW_EPISODES
+
+
+def main() -> None:
+    parser = command_line("served.as_trained", __doc__, "two episodes of each case")
+    parser.add_argument("trained", type=Path, nargs="+", metavar="FOLDER", help="the policies of `python train.py`, one by seed")
+    args = parser.parse_args()
+    trained = []
+    for folder in args.trained:
+        if (reserve := advised_reserve(read_card(folder))) is None:
+            parser.error(f"FOLDER: the card in {folder} advises no reserve; let its training finish")
+        trained.append(Deployment(TRAINED, str(folder), reserve, as_trained=True))
+    rows = []
+    for market, simulation, deployment, episodes in cases(trained):
+        count = 2 if args.quick else episodes
+        inputs = ["benchmarks.served.as_trained:play", simulation.env, simulation.market, vars(deployment), count]
+        scores = cached(Path("runs/served", market), inputs, partial(play, simulation, deployment, count))
+        limits = AS_TRAINED if deployment.as_trained else deployment.reserve
+        rows.append({"market": market, "policy": deployment.label, "limits": limits, "scores": scores})
+    results = source()._asdict() | {"rows": rows}
+    if args.json:
+        write_results(args.json, results)
+    print(as_trained_tables(results))
+
+
+if __name__ == "__main__":
+    main()

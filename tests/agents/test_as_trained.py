@@ -1,0 +1,112 @@
+"""Under `env.limits.as_trained`, a simulated policy plays its own game, and hands over outside its training."""
+
+import pickle
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import wwwserve
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
+from wwwserve.agents.policies.handover import was_trained_under_limits, why_no_handover
+from wwwserve.envs.config_files import with_overrides
+from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.market import quotes
+from wwwserve.market.autoscaler import decide, handover, learned, reserve
+from wwwserve.market.jit import allocate_records
+from wwwserve.market.provider import PROVIDER
+
+SMALL = {"env.providers.0.count": 4, "env.horizon_s": 900, "env.arrivals_until_s": 900, "env.limits.as_trained": True}
+SMALL["env.providers.0.demand.schedule"] = [[900, 0.75, 2.75]]
+SMALL["env.providers.0.demand.shift_s"] = 0
+SLOW_HARDWARE = {"env.providers.0.profiles": ["a100_qwen3_32b"]}
+
+
+def simulation(settings=None):
+    env, terms = with_overrides(wwwserve.scenario("waves"), wwwserve.terms("open"), SMALL | (settings or {}))
+    return wwwserve.Simulation(env=env, market=terms)
+
+
+def provider(**fields):
+    [node] = allocate_records(PROVIDER, 1)
+    for name, value in ({"target": 0.99, "headroom": 0.4, "as_trained": 1, "formula_inside": 1} | fields).items():
+        setattr(node, name, value)
+    return node
+
+
+def game(node):
+    return quotes.price_weight(node), reserve.formula_headroom(node), learned.applies(node)
+
+
+def test_a_handover_changes_the_game_and_the_reserve_and_holds_the_engine_both_ways():
+    node = provider()
+    assert game(node) == (1.0, 0.4, False)
+    handover.follow(node, 1, 500.0)
+    assert (game(node), node.keep_until_s) == ((pytest.approx(0.2), reserve.HEADROOM, True), 500.0 + decide.KEEP_S)
+    node.is_learned = 1
+    handover.follow(node, 1, 600.0)
+    assert (node.is_learned, node.keep_until_s) == (1, 500.0 + decide.KEEP_S)
+    handover.follow(node, 0, 900.0)
+    assert (game(node), node.is_learned, node.keep_until_s) == ((1.0, 0.4, False), 0, 900.0 + decide.KEEP_S)
+
+
+def test_an_owners_headroom_outlasts_a_handover():
+    assert reserve.formula_headroom(provider(headroom=0.8, keeps_headroom=1, handed_over=1)) == 0.8
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({}, (0.99, None, True)),
+        ({"reserve": "learned", "make_or_buy": False}, (0.99, "learned", False)),
+        ({"headroom": 1.5}, (0.99, "formula", True)),
+        ({"target_attainment": 0.9}, (0.9, "formula", None)),
+    ],
+)
+def test_without_a_target_the_limits_are_those_of_a_node(given, expected):
+    limits = OwnerLimits(as_trained=True, **given)
+    assert (limits.target_attainment, limits.reserve, limits.make_or_buy) == expected
+    assert replace(limits) == limits
+
+
+@pytest.mark.parametrize(
+    ("name", "market", "reason"),
+    [
+        ("ppo_router", "open", None),
+        ("ppo_provider", "open", "ranges"),
+        ("random", "open", "ranges"),
+        ("ppo_router", "elastic", "game"),
+    ],
+)
+def test_only_a_policy_with_ranges_and_a_default_provider_hands_over(name, market, reason):
+    found = why_no_handover(wwwserve.load(name).policy, wwwserve.terms(market))
+    assert reason in found if reason else found is None
+
+
+@pytest.mark.parametrize(("target", "as_trained", "expected"), [(None, False, False), (0.99, False, True), (0.99, True, False)])
+def test_a_policy_that_learned_under_a_target_keeps_that_game(target, as_trained, expected):
+    card = {"config": {"env": {"limits": {"target_attainment": target, "as_trained": as_trained}}}}
+    assert was_trained_under_limits(card) == expected
+
+
+@pytest.mark.parametrize(("settings", "share"), [({}, 0.0), (SLOW_HARDWARE, pytest.approx(0.42, abs=0.06))])
+def test_an_evaluation_reports_who_decided(settings, share):
+    metrics = run_seeds(simulation(settings), wwwserve.load("ppo_router"), 2, 0).played["ppo_router"].metrics
+    assert metrics["handed_over_share"].mean() == share
+    assert 0.0 < metrics["overridden_share"].mean() < 1.0 - metrics["handed_over_share"].mean()
+
+
+def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_keep_their_policy():
+    policy = wwwserve.mix_policies(wwwserve.load("ppo_router"), {0: wwwserve.load("constant:4-1-4-4")}, 4)
+    market, prices = make_batch(simulation(SLOW_HARDWARE), policy, 0, range(1), record=False), []
+    play_episodes(market, policy, on_actions=lambda levels: prices.append(levels[0, :, 3].tolist()))
+    assert market.world.node["handed_over"].tolist() == [0, 1, 1, 1]
+    assert market.world.node["headroom"].tolist() == [reserve.HEADROOM, 0.4, 0.4, 0.4], "each follows its card"
+    assert np.median(prices[-10:], axis=0).tolist() == [4, 1, 1, 1], "the default provider has a fixed price"
+
+    copy = pickle.loads(pickle.dumps(market))
+    for one in market, copy:
+        assert one.supervisor.shares(1)["handed_over_share"] > 0.0
+        one.reset(1)
+        one.step(policy.player_in(one).act(one.observations[0], one.masks[0])[None])
+        assert not one.world.node["is_outside"].any(), "a new episode begins with the policy"
