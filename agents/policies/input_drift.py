@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 
+from wwwserve.agents.policies.input_ranges import IDLE_LOAD, VARIATION, has_demand, with_variation
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.observation import AT, CAPACITY_TABLE, FLEET_TABLE, NAMES_BY_VERSION, OBSERVATION_TABLE, PRICE_TABLE, Feature
 
@@ -13,13 +14,14 @@ MARGIN = 0.1
 """Distance from its range beyond which an entry is far outside. Entries lie in [0, 1]."""
 LOAD_MARGIN = 0.25
 """The same for entries that follow the load: a market's peaks often exceed those of its training days."""
+VARIATION_MARGIN = 0.02
+"""The same for VARIATION, which counts only below its range: a policy that expects waves keeps idle GPUs under steady demand."""
 _WINDOW_S = 300.0
 _WARN_SHARE, _CLEAR_SHARE = 0.8, 0.2
 """Of a moving average over _WINDOW_S, so a warning begins and ends after about 8 minutes."""
 _MAX_STEP_S = 60.0
-_IDLE_LOAD = 1e-3
 _MAX_NAMED = 5
-_FEATURES = {feature.name: feature for feature in (*OBSERVATION_TABLE, *CAPACITY_TABLE, *FLEET_TABLE, *PRICE_TABLE)}
+_FEATURES = {feature.name: feature for feature in (*OBSERVATION_TABLE, *CAPACITY_TABLE, *FLEET_TABLE, *PRICE_TABLE, VARIATION)}
 
 
 def _by_tier(*kinds: str) -> set[str]:
@@ -54,6 +56,13 @@ class InputDrift:
         self._low = np.array([self._ranges[name][0] if name in _TWO_SIDED else 0.0 for name in self.names])
         self._high = np.array([self._ranges[name][1] for name in self.names])
         self._margin = np.array([MARGIN if name in _TWO_SIDED else LOAD_MARGIN for name in self.names])
+        if VARIATION.name in self._ranges and "trend" in observed:
+            self.names.append(VARIATION.name)
+            self._columns.append(observation_size)
+            self._low = np.append(self._low, self._ranges[VARIATION.name][0])
+            self._high = np.append(self._high, 1.0)
+            self._margin = np.append(self._margin, VARIATION_MARGIN)
+        self._averages = np.zeros((rows, 2))
         self._needs_users = np.array([name in _OF_OWN_USERS for name in self.names], bool)
         self._share = np.zeros((rows, len(self.names)))
         self.is_outside = np.zeros(self._share.shape, bool)
@@ -62,24 +71,27 @@ class InputDrift:
 
     def record(self, observations: np.ndarray, span_s: float) -> None:
         """Take observations of shape (rows, entries), `span_s` after the previous ones."""
+        span_s = min(span_s, _MAX_STEP_S)
+        if VARIATION.name in self.names:
+            observations = with_variation(observations, self._averages, span_s)
         values = observations[:, self._columns]
-        has_users = observations[:, [AT.load_slow]] > _IDLE_LOAD
-        has_demand = has_users | (observations[:, [AT.market_load]] > _IDLE_LOAD)
-        counts = (observations[:, [AT.online]] > 0.0) & np.where(self._needs_users, has_users, has_demand)
+        has_users = observations[:, [AT.load_slow]] > IDLE_LOAD
+        counts = has_demand(observations)[:, None] & (has_users | ~self._needs_users)
         is_far = counts & (self._distance(values) > self._margin)
-        self._share += (is_far - self._share) * -math.expm1(-min(span_s, _MAX_STEP_S) / _WINDOW_S)
+        self._share += (is_far - self._share) * -math.expm1(-span_s / _WINDOW_S)
         self.is_outside = self._share > np.where(self.is_outside, _CLEAR_SHARE, _WARN_SHARE)
         np.copyto(self.values, values, where=is_far)
 
     def forget(self, rows: np.ndarray) -> None:
         """Begin a new episode in the rows that a mask selects."""
-        self._share[rows] = 0.0
+        self._share[rows] = self._averages[rows] = 0.0
         self.is_outside[rows] = False
 
     def resize(self, rows: int) -> None:
         """A row that is added begins as the first one stands: the engines of a node meet the same traffic."""
         kept = np.where(np.arange(rows) < len(self.values), np.arange(rows), 0)
         self._share, self.is_outside, self.values = self._share[kept], self.is_outside[kept], self.values[kept]
+        self._averages = self._averages[kept]
 
     def _distance(self, values: np.ndarray) -> np.ndarray:
         return np.asarray(np.maximum(self._low - values, values - self._high))

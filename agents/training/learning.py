@@ -61,14 +61,14 @@ def learn(
         options["on_update"] = curve.LearningCurve(
             run.curve_simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
-    recorder = RangeRecorder(batch.observations.shape[-1])
+    recorder = RangeRecorder(batch.observations.shape[-1], run.training_env.decision_interval_s)
     resumed = options.get("resumed")
     if resumed:
         start = run.quote_search.start if run.quote_search else None
         resumed = options["resumed"] = with_exported_quote(resumed, earlier_folder(run.resume, folder), start)
     warm_start_steps, imitation_steps = _steps_before(run, settings, batch, earlier_folder(run.resume, folder) if resumed else None)
-    if resumed and resumed.input_counts is not None and resumed.input_counts.shape == recorder.counts.shape:
-        recorder.counts += resumed.input_counts.numpy()
+    if resumed and resumed.input_counts is not None:
+        recorder.restore(resumed.input_counts.numpy())
     options["recorder"] = recorder
     options["probe"] = partial(_probe, run, batch, recorder)
     try:

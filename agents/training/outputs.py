@@ -58,13 +58,14 @@ def report_scores(
     evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
     show(ResultsTable(evaluation, result.subject))
     points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
+    points["eval/sweep_score"] = result.score
     more = {}
     if verdict and verdict.reference:
         lead = verdict.gain(verdict.subject, verdict.reference)
         points |= {"eval/lead": lead.point, "eval/lead_low": lead.low, "eval/lead_high": lead.high}
         more["verdict"] = {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead)}
     write_json(evaluation, folder, config=asdict(run), source=source()._asdict(), **more)
-    tracker.log(points | {"eval/sweep_score": result.score}, steps)
+    tracker.log(points, steps)
     tracker.table("eval/scores", *evaluation.rows(), steps)
     if "price" in evaluation.played[result.subject].metrics:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)

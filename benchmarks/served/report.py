@@ -82,10 +82,8 @@ def as_trained_tables(results: Found) -> str:
         gain = f"{gains[-1].mean():+.3f} ±{standard_error(gains[-1].mean(axis=0)):.3f}"
         outside.append([market, f"{own['attainment'].mean():.2%}", format_means(own)[1], gain, handed_over(own)])
     outside.append(["mean", "", "", f"{np.mean(gains):+.3f}", ""])
-    slow = " and ".join(
-        f"{own['attainment'].mean():.1%} {'' if limits == AS_TRAINED else 'under '}{limits}"
-        for (_, limits), own in rows_in(SLOW).items()
-    )
+    as_trained, fallback = (f"{own['attainment'].mean():.1%}" for own in rows_in(SLOW).values())
+    slow = f"{as_trained} as trained, and {fallback} under `fallback`"
     by_seed = " / ".join(f"{one:,.0f}" for one in next(iter(rows_in(WAVES).values()))["welfare"].mean(axis=1))
     return "\n\n".join(
         [

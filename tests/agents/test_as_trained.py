@@ -19,7 +19,7 @@ from wwwserve.market.provider import PROVIDER
 SMALL = {"env.providers.0.count": 4, "env.horizon_s": 900, "env.arrivals_until_s": 900, "env.limits.as_trained": True}
 SMALL["env.providers.0.demand.schedule"] = [[900, 0.75, 2.75]]
 SMALL["env.providers.0.demand.shift_s"] = 0
-SLOW_HARDWARE = {"env.providers.0.profiles": ["a100_qwen3_32b"]}
+SLOW_HARDWARE = {"env.providers.0.profiles": ["a100_qwen3_32b"], "env.wave.level": [0.1, 0.1]}
 
 
 def simulation(settings=None):
@@ -102,7 +102,8 @@ def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_kee
     play_episodes(market, policy, on_actions=lambda levels: prices.append(levels[0, :, 3].tolist()))
     assert market.world.node["handed_over"].tolist() == [0, 1, 1, 1]
     assert market.world.node["headroom"].tolist() == [reserve.HEADROOM, 0.4, 0.4, 0.4], "each follows its card"
-    assert np.median(prices[-10:], axis=0).tolist() == [4, 1, 1, 1], "the default provider has a fixed price"
+    assert set(np.ravel(prices)[1::4][:20]) - {1, 2}, "the policy varies its price"
+    assert set(np.ravel(np.array(prices)[-10:, 1:])) <= {1, 2}, "the default provider has a fixed one, or 2 after misses"
 
     copy = pickle.loads(pickle.dumps(market))
     for one in market, copy:

@@ -81,3 +81,23 @@ def test_evaluate_names_the_entries_outside_their_range(tmp_path, capsys, monkey
     assert evaluate.main([f"policies=[{folder},always_on]", *short, f"output={tmp_path}"]) == 0
     [warning] = [line for line in capsys.readouterr().err.splitlines() if "preset=finetune" in line]
     assert "prompt" in warning and "output" not in warning
+
+
+@pytest.mark.parametrize(("swing", "is_outside"), [(0.06, False), (0.01, True), (0.3, False)])
+def test_only_demand_that_is_steadier_than_any_in_training_is_outside(swing, is_outside):
+    def steps(swing, count):
+        for step in range(count):
+            rows = np.full((64, len(NAMES)), 0.5, np.float32)
+            rows[:, NAMES.index("trend")] += swing * (-1) ** step
+            yield rows
+
+    recorder = RangeRecorder(len(NAMES), 20.0)
+    for count, has_range in (100, False), (1500, True):
+        for rows in steps(0.06, count):
+            recorder.record(rows)
+        assert ("demand_variation" in recorder.ranges()) == has_range, "a short training has not seen its calmest demand"
+    drift = InputDrift({"observation": {"ranges": {"demand_variation": recorder.ranges()["demand_variation"]}}}, 64, len(NAMES))
+    for rows in steps(swing, 60):
+        drift.record(rows, 20.0)
+    expected = {"demand_variation": "demand_variation 0.01 (trained on 0.06)"} if is_outside else {}
+    assert drift.outliers(drift.is_outside) == expected
