@@ -109,5 +109,5 @@ def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_kee
     for one in market, copy:
         assert one.supervisor.shares(1)["handed_over_share"] > 0.0
         one.reset(1)
-        one.step(policy.player_in(one).act(one.observations[0], one.masks[0])[None])
+        one.step(wwwserve.load("constant:4-1-4-2").player_in(one).act(one.observations[0], one.masks[0])[None])
         assert not one.world.node["is_outside"].any(), "a new episode begins with the policy"
