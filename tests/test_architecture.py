@@ -63,8 +63,11 @@ PROGRAMS = {
 SERVING = {
     "wwwserve.agents.policies.handover",
     "wwwserve.agents.policies.input_drift",
+    "wwwserve.agents.policies.input_ranges",
     "wwwserve.agents.policies.registry",
     "wwwserve.agents.policies.policy",
+    "wwwserve.agents.policies.serving_setup",
+    "wwwserve.agents.policies.training_terms",
     "wwwserve.agents.evaluation.metrics",
     "wwwserve.agents.evaluation.statistics",
 }
