@@ -1,7 +1,9 @@
 """Settings of a node: conf/live/node.yaml, then the user's file, then the command line; the last one wins."""
 
+import json
 import os
 import re
+import shlex
 import shutil
 from collections import Counter
 from collections.abc import Container, Mapping
@@ -15,22 +17,33 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from live_bridge.deployment.user_code import import_user_code
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
-from live_bridge.training_terms import DEFAULT_RATE, training_of
-from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
+from wwwserve.agents.policies.registry import CLASS, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
 from wwwserve.agents.policies.registry import TARGET_POLICY as TARGET_POLICY  # noqa: PLC0414
+from wwwserve.agents.policies.serving_setup import (
+    AS_TRAINED,
+    MISS_COST,
+    MISS_WORTH,
+    TARGET,
+    Engines,
+    PolicyCard,
+    Setup,
+    resolve_setup,
+)
+from wwwserve.agents.policies.serving_setup import ELASTIC_INTERVAL_S as ELASTIC_INTERVAL_S  # noqa: PLC0414
+from wwwserve.agents.policies.serving_setup import default_miss_cost as default_miss_cost  # noqa: PLC0414
+from wwwserve.agents.policies.training_terms import Training, read_terms
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, flatten, load_checked, read_yaml, roofline, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import source_of
-from wwwserve.conf.market_choice import MarketChoice, choose_market
+from wwwserve.conf.market_choice import MarketChoice
 from wwwserve.conf.model_shape import read_shape
 from wwwserve.conf.validation import warn_once
-from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN, game_of
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN
 from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
-from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, Positive, Range, Seconds
 from wwwserve.market.profile import EngineProfile
 from wwwserve.reserve_model import FORMULA, LEARNED, ReserveModel, load_reserve
@@ -42,6 +55,9 @@ QUOTES_MARK = "quotes"
 """File in the data folder of a node whose default market is `quotes`. A node of release 0.2.0 has none, and keeps its terms."""
 NETWORK_FILE, TERMS_FILE = "network.yaml", "terms.yaml"
 """Files in the data folder of a member of an invite-only network: the settings and the market that came with its invite."""
+TRAINED_TERMS_FILE = "trained_terms.yaml"
+"""File in the data folder of a node that took its terms from a card at its first start."""
+DESCRIPTION_FILE = "description.json"
 _TOKEN = re.compile(r"wws1_.*|[\w-]{40,}", re.DOTALL)
 """An invite, or what is left of one."""
 URL = re.compile(r"https?://(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?(?:/[!-~]*)?", re.ASCII)
@@ -54,8 +70,6 @@ OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle
 """Settings under `engine` that an entry of `engines` cannot change."""
 ELASTIC_POLICY = FLEET.policy_without_target
 OPEN_POLICY_WITHOUT_TARGET = OPEN.policy_without_target
-ELASTIC_INTERVAL_S = 20.0
-"""The decision interval of a node that can release an engine."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -622,15 +636,12 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     """
     settings = merged_settings(file, overrides)
     chosen = given_keys(file, overrides)
-    settings = replace(settings, market=node_market(settings, chosen).name)
-    terms = load_checked(MarketConfig, "market", settings.market)
-    settings = replace(settings, capacity=_capacity_of(settings, terms, chosen))
+    setup = _setup_of(settings, chosen)
+    settings = _with_setup(settings, setup, chosen)
     if settings.capacity.reserve:
         settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
     if "policy" not in chosen:
-        settings = replace(settings, policy=_default_policy(settings, terms))
-    if "decision_interval_s" not in chosen and (settings.may_release or settings.capacity.miss_cost):
-        settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
+        settings = replace(settings, policy=_default_policy(settings, setup.terms))
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
         waits = settings.limits.wait_for_start is not False
         return replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
@@ -643,17 +654,53 @@ def given_keys(file: Path | None, overrides: Mapping[str, Any]) -> set[str]:
 
 
 def node_market(settings: NodeSettings, chosen: Container[str]) -> MarketChoice:
-    """Only the founder of a new invite-only network follows the card of its policy."""
+    return _setup_of(settings, chosen).market
+
+
+def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
+    values = dict(flatten(asdict(settings)))
+    given = {key: value for key, value in values.items() if key in chosen or key.partition(".")[0] in chosen}
+    given |= {key: values[key] for key in (AS_TRAINED, MISS_COST, MISS_WORTH, TARGET) if values[key]}  # also from edited defaults
+    listed = [one.engine for one in settings.per_engine()]
+    are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
     folder, default = Path(settings.data_dir), defaults()["market"]
-    explicit = settings.market if "market" in chosen else None
-    stored = _stored_market(folder, default)
-    if explicit or stored or settings.members.address is None:
-        return choose_market("serve", explicit=explicit, stored=stored, default=default)
-    cards = {}
-    if "policy" in chosen and (training := training_of(settings.policy)):
-        competes = training.market.get("payment") or (training.is_elastic and training.is_selfish)
-        cards[settings.policy] = game_of(training.market).market if competes else default
-    return choose_market("serve --public", cards=cards)
+    cards = [_card_of(settings)] if "policy" in chosen else []
+    training = cards[0].training or cards[0].fleet_training if cards else None
+    if cards and settings.capacity.as_trained and "market" not in chosen:
+        stored = _market_of_ledger(folder, default)
+        if stored and training and not _needs_stored_market(settings, stored, training, is_fleet=not cards[0].training):
+            stored = None
+    else:
+        stored = _stored_market(folder, default)
+    return resolve_setup(
+        "serve" if settings.members.address is None else "serve --public",
+        cards,
+        given,
+        stored,
+        default_market=default,
+        engines=Engines(len(listed), settings.may_release, are_fake),
+    )
+
+
+def _with_setup(settings: NodeSettings, setup: Setup, chosen: Container[str]) -> NodeSettings:
+    changes: dict[str, Any] = {"market": setup.market.name}
+    sections: dict[str, dict[str, Any]] = {}
+    for key, value in setup.settings.items():
+        section, dot, name = key.partition(".")
+        if dot:
+            sections.setdefault(section, {})[name] = value
+        else:
+            changes[key] = value
+    try:
+        changes |= {name: replace(getattr(settings, name), **values) for name, values in sections.items()}
+        if MISS_COST in setup.settings:
+            is_class = "policy" in chosen and CLASS.fullmatch(split_quote(settings.policy)[0])
+            kind = CapacityOfClass if is_class and "capacity.min_running" not in chosen else DerivedCapacity
+            changes["capacity"] = kind(**asdict(changes["capacity"]))
+        return replace(settings, **changes)
+    except ValueError as error:
+        source = f"the card of {settings.policy} does not fit this node's settings"
+        raise ConfigError(f"{AS_TRAINED}: {source}: {error}; set that key yourself") from None
 
 
 def _stored_market(folder: Path, default: str) -> str | None:
@@ -661,7 +708,49 @@ def _stored_market(folder: Path, default: str) -> str | None:
         return str(folder / TERMS_FILE)
     if os.access(folder / "node.key", os.F_OK) and not os.access(folder / QUOTES_MARK, os.F_OK):
         return "wwwserve"
+    if os.access(folder / "node.key", os.F_OK) and os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
+        return str(folder / TRAINED_TERMS_FILE)
     return default if os.access(folder / "ledger.key", os.F_OK) else None  # a ledger keeps its terms
+
+
+def _market_of_ledger(folder: Path, default: str) -> str | None:
+    """Return the market to which a folder is bound. If that is not recorded, the ledger refuses other terms when it opens."""
+    stored = _stored_market(folder, default)
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        return stored
+    if not os.access(folder / "ledger.key", os.F_OK):
+        return None
+    if stored == str(folder / TRAINED_TERMS_FILE):
+        return stored
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError):
+        last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
+        read_terms(last)
+        return last
+    return None if stored == default else stored
+
+
+class StoredTermsError(ConfigError):
+    """A data folder has other terms than the card that its node is to follow."""
+
+
+def _needs_stored_market(settings: NodeSettings, stored: str, training: Training, *, is_fleet: bool) -> bool:
+    """Return False if a shipped market has the stored terms. A fleet runs in any market.
+
+    errors   StoredTermsError
+    """
+    from live_bridge.ledger.chain import LEDGER_TERMS
+
+    is_member = os.access(Path(settings.data_dir, NETWORK_FILE), os.F_OK)
+    changed = training.market_difference(read_terms(stored), LEDGER_TERMS if is_member else ())
+    if changed and not is_fleet:
+        way_out = "use a new data_dir"
+        if is_member:
+            way_out = f"have the keeper run `live_bridge members amend {training.market_name or 'FILE.yaml'}`, {way_out}"
+        raise StoredTermsError(
+            f"{AS_TRAINED}: {settings.data_dir} keeps other terms than the training of {settings.policy}, which had {changed}; "
+            f"{way_out}, or keep the stored terms with {shlex.quote(f'market={stored}')}"
+        )
+    return bool(is_member or changed or not training.market_name)
 
 
 def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
@@ -680,42 +769,23 @@ def advised_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     """Return the policy that the node would run if its owner had named none."""
     if isinstance(settings.capacity, DerivedCapacity):
         settings = replace(settings, capacity=replace(settings.capacity, miss_cost=None))
-    capacity = _capacity_of(settings, terms, chosen=())
-    return _default_policy(replace(settings, policy=defaults()["policy"], capacity=capacity), terms)
+    chosen = ("market",)
+    settings = _with_setup(settings, _setup_of(settings, chosen), chosen)
+    return _default_policy(replace(settings, policy=defaults()["policy"]), terms)
 
 
-def _sets_prices(policy: str) -> bool:
-    name = split_quote(policy)[0]
+def _card_of(settings: NodeSettings) -> PolicyCard:
+    name = split_quote(settings.policy)[0]
+    try:
+        card = PolicyCard.read(settings.policy)
+    except ConfigError:
+        if settings.capacity.as_trained:
+            raise
+        card = PolicyCard(settings.policy)  # loading the policy reports it
     if CLASS.fullmatch(name):
         with suppress(ConfigError):  # loading the policy reports it, and other commands do not need the class
-            return getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION
-    return sets_prices(policy)
-
-
-def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
-    """Return what the market's `miss_price` is worth in the currency of `cost_per_hour`."""
-    return max(terms.miss_price, 1e-9) / credits_per_unit
-
-
-def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[str]) -> CapacitySettings:
-    """Give a provider of an elastic market the cost of a miss that its policy was trained with, and a target.
-
-    Its only engine may be released, unless the operator has named a target. Without any target, it has no other limits either.
-    """
-    capacity = settings.capacity
-    if terms.elastic and not (capacity.miss_worth_s or capacity.miss_cost):
-        derived = DerivedCapacity(**asdict(capacity))
-        training = training_of(settings.policy) if "policy" in chosen else None
-        if training and training.is_elastic and training.is_selfish:
-            capacity = replace(derived, miss_cost=training.weights.miss_cost, target_attainment=capacity.target)
-        elif terms.payment and ("policy" not in chosen or _sets_prices(settings.policy)):
-            if CLASS.fullmatch(split_quote(settings.policy)[0]) and "capacity.min_running" not in chosen:
-                derived = CapacityOfClass(**asdict(capacity))
-            capacity = replace(derived, miss_cost=default_miss_cost(terms), target_attainment=capacity.target)
-    if not capacity.miss_cost or settings.capacity.target_attainment or len(settings.per_engine()) > 1:
-        return capacity
-    lifted: dict[str, Any] = {"min_running": 0} if capacity.target else NO_LIMITS
-    return replace(capacity, **{key: value for key, value in lifted.items() if f"capacity.{key}" not in chosen})
+            return replace(card, sets_prices=getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION)
+    return card
 
 
 SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judges": 1}
@@ -724,7 +794,7 @@ SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judg
 
 def load_terms(name: str) -> MarketConfig:
     """Load market terms by their name in conf/market, or from a YAML file."""
-    terms = load_checked(MarketConfig, "market", name)
+    terms = read_terms(name)
     source = source_of("market", name)
     unsafe = [(key, safe, getattr(terms, key)) for key, safe in SAFE.items() if getattr(terms, key) != safe]
     if unsafe:

@@ -2,17 +2,27 @@
 
 import argparse
 import gc
+import json
+import os
+import shlex
 import socket
+import sys
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import yaml
+
 from live_bridge.config import (
     FIRST,
     NETWORK_FILE,
+    TRAINED_TERMS_FILE,
     NodeSettings,
     given_keys,
+    load_terms,
     merged_settings,
     node_market,
     node_settings,
@@ -20,7 +30,11 @@ from live_bridge.config import (
 )
 from live_bridge.event_loop import raise_open_file_limit, run_loop
 from live_bridge.memory import releasing_memory
+from live_bridge.private_files import write_private
+from live_bridge.redaction import without_secrets
+from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
+from wwwserve.conf.market_choice import MarketChoice
 
 if TYPE_CHECKING:
     from live_bridge.node import Node
@@ -53,6 +67,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--join", metavar="TOKEN|URL", action="append", help="an invite, or the URL of a node; URLs may be repeated"
     )
+    parser.add_argument(
+        "--as-trained",
+        action="store_true",
+        help="follow the policy's card, and hand over outside its training: capacity.as_trained",
+    )
     for option, key in OPTIONS.items():
         parser.add_argument(option, dest=key, metavar="VALUE", help=f"the setting {key}")
     parser.add_argument("settings", nargs="*", metavar="KEY=VALUE", help="any setting below, such as decision_interval_s=2")
@@ -72,6 +91,8 @@ def overrides(args: argparse.Namespace) -> dict[str, Any]:
     errors   ConfigError for an argument that is not KEY=VALUE
     """
     out: dict[str, Any] = {key: getattr(args, key) for key in OPTIONS.values() if getattr(args, key) is not None}
+    if getattr(args, "as_trained", False):
+        out[AS_TRAINED] = True
     if args.join:
         out["join"] = args.join
     named = [args.engine] if isinstance(args.engine, str) else args.engine or []
@@ -145,8 +166,48 @@ def _build_node(args: argparse.Namespace) -> "Node":
     settings = node_settings(args.config, overrides(args))  # with the network's terms
     from live_bridge.node import Node
 
-    market = node_market(settings, given_keys(args.config, overrides(args)))
-    return Node(settings, settings_reader(args), market.reason, pending)
+    market = node_market(merged_settings(args.config, overrides(args)), given_keys(args.config, overrides(args)))
+    _keep_terms(settings, market)
+    node = Node(settings, settings_reader(args), market.reason, pending)
+    if pending is None and (command := suggested_command(args, settings)):
+        sys.stderr.write(f"this setup does not suit the policy; to serve it as trained, run: {command}\n")
+    return node
+
+
+def suggested_command(args: argparse.Namespace, settings: NodeSettings) -> str:
+    """Return the operator's command, changed to follow the policy's card; empty if the setup suits it. Secrets are masked."""
+    from live_bridge.deployment.suggested_command import suiting_overrides
+
+    given = overrides(args)
+    values = suiting_overrides(settings, args.config, given)
+    if values is None:
+        return ""
+    kept = {key for key, value in given.items() if key in values and values[key] == value} - {AS_TRAINED}
+    words = [word for word in args.settings if word.partition("=")[0] in kept]
+    written = {word.partition("=")[0] for word in words} | {AS_TRAINED}
+    options = [("--config", args.config)] if args.config else []
+    options += [(option, values[key]) for option, key in OPTIONS.items() if key in values.keys() - written]
+    options += [("--engine", engine) for engine in ([args.engine] if isinstance(args.engine, str) else args.engine or [])]
+    options += [("--join", url) for url in args.join or [] if "join" in kept and url in settings.join_urls]
+    changed = {key: value for key, value in values.items() if key not in {*kept, *written, *OPTIONS.values()}}
+    words += [f"{key}={value if isinstance(value, str) else json.dumps(value)}" for key, value in changed.items()]
+    command = ["live_bridge", "serve"]
+    for option, value in options:
+        command += [f"{option}={value}"] if str(value).startswith("-") else [option, str(value)]
+    return shlex.join(without_secrets([*command, "--as-trained", *words]))
+
+
+def _keep_terms(settings: NodeSettings, market: MarketChoice) -> None:
+    """Store the terms of a card until a ledger fixes them, so that they outlast the card and the switch."""
+    folder = Path(settings.data_dir)
+    if settings.is_invite_only or market.source == "stored" or os.access(folder / "ledger.key", os.F_OK):
+        return
+    with suppress(OSError):  # the node reports a folder that cannot be written
+        (folder / TRAINED_TERMS_FILE).unlink(missing_ok=True)
+        if market.source == "card":
+            terms = yaml.safe_dump(asdict(load_terms(settings.market)), sort_keys=False)
+            folder.mkdir(parents=True, exist_ok=True)
+            write_private(folder / TRAINED_TERMS_FILE, terms)
 
 
 def _check_as_member(args: argparse.Namespace) -> None:

@@ -6,13 +6,15 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import NETWORK_FILE, NodeSettings, given_keys, merged_settings, node_settings
+from live_bridge.config import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
+from live_bridge.config import NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings, node_settings
 from live_bridge.errors import UserError
 from wwwserve.conf import flatten
 
-DESCRIPTION_FILE = "description.json"
 _OF_COMMANDS = ("listen", "advertise", "network", "service_tier", "api.keys_file", "slo_s.", "tls.", "ledger.")
 """Prefixes of the keys that commands use. A policy or profile is not among them, so its files need not exist any more."""
+_OF_CARDS = ("market", "slo_s.", "ttft_s.", "tpot_s.", "service_tier")
+"""Where the last run had the default of these, a card must not replace it."""
 _REAL_TIME = {"time_scale": 1.0}
 """A command runs no market clock, and a network's faster one is only valid with the node's fake engines."""
 
@@ -29,6 +31,8 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
         return {}
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         raise UserError(f"{path}: is damaged; restart the node, which writes it again, or delete it") from None
+    if stored.get("capacity.as_trained"):
+        stored = {key: value for key, value in flatten(defaults()) if key.startswith(_OF_CARDS)} | stored
     if (data_dir / NETWORK_FILE).exists():  # the terms are in the folder, which may have moved
         stored.pop("market", None)
     return stored | {"data_dir": str(data_dir)}

@@ -2,6 +2,7 @@
 
 import argparse
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -111,7 +112,14 @@ def parse(command, line: str) -> argparse.Namespace:
 @pytest.fixture
 def terms_of(monkeypatch: pytest.MonkeyPatch):
     """Give the terms that the simulator would get from a local market."""
-    monkeypatch.setattr(cluster_config, "simulate", lambda args, **_: COMMANDS["record"](args))
+
+    def simulate(args, **_):
+        market = COMMANDS["record"](args).market
+        episode = SimpleNamespace(market=market, is_elastic=market.elastic)
+        episode.with_predictor = lambda: episode
+        return episode
+
+    monkeypatch.setattr(cluster_config, "simulate", simulate)
     return lambda config: config.simulate([]).market
 
 

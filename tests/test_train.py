@@ -15,7 +15,7 @@ import pytest
 import torch
 import yaml
 
-from live_bridge.config import load_terms
+from live_bridge.config import load_terms, node_settings
 from tests.serve import serve
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import cli
@@ -211,9 +211,10 @@ def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: 
     assert {path.name for path in folder.iterdir()} >= {"checkpoint.pt", "config.yaml", "report.png", "evaluation.json"}
     assert re.match(r"agent_steps,curve/welfare,.*,train/reward_mean,.*\n0,", (folder / "metrics.csv").read_text())
     policy = folder.relative_to(tmp_path) / "ppo_wwwserve"
-    assert f"live_bridge up --policy {policy}\ncheck it: live_bridge compare --policies {policy},always_on\n" in done.stdout
-    serve = f"live_bridge serve --policy {policy} --data-dir {policy.parent}/node --engine fake"
-    assert done.stdout.endswith((f"{serve} market=open\n", f"{serve} capacity.reserve=fallback market=open\n"))
+    assert f"live_bridge up --policy {policy} --as-trained\n" in done.stdout
+    assert f"check it: live_bridge compare --policies {policy},always_on --as-trained\n" in done.stdout
+    serve = f"live_bridge serve --policy {policy} --as-trained --data-dir {policy.parent}/node --engine fake"
+    assert done.stdout.endswith(f"{serve}\n")
     assert (folder / "curves.png").read_bytes().startswith(b"\x89PNG")
     assert {path.name for path in (folder / "ppo_wwwserve").iterdir()} == {"policy.onnx", "card.yaml"}
     card = yaml.safe_load((folder / "ppo_wwwserve" / "card.yaml").read_text())
@@ -302,7 +303,7 @@ def test_runs_with_one_output_lose_no_policy(tmp_path: Path) -> None:
 def test_the_printed_command_serves_the_policy_on_its_own_terms(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run(tmp_path, "market.miss_price=3", "curve_seeds=0")
     command = shlex.split(capsys.readouterr().out.rpartition("serve it: ")[2])
-    assert load_terms(command[-1].removeprefix("market=")).miss_price == 3
+    assert load_terms(node_settings(None, {"policy": command[3], "capacity.as_trained": True}).market).miss_price == 3
     body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
     with (
         serve(sys.executable, "-m", *command, folder=tmp_path) as url,

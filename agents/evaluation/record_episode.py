@@ -162,6 +162,8 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     batch.set_controller(policy.controller)
     batch.set_quote(policy.quote)
     policy.adapt(batch.terms)
+    if batch.scenario.limits.as_trained:
+        policy.install(batch)
     places, apart = _places(batch, setup), setup.scenario.delay_s
     heads = len(batch.action_names)
     rows, shape = replays * batch.providers, (replays, batch.providers, heads)
@@ -181,6 +183,8 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
             warm_up = np.array((*WARM_UP_ACTION, middle_price(len(batch.terms.markups)))[:heads])
             actions = within_mask(warm_up, batch.masks.reshape(rows, -1) != 0).reshape(shape)
         batch.step(actions)
+        if batch.supervisor:
+            actions = batch.supervisor.levels.reshape(shape)
         for level in range(chosen.shape[2]):
             chosen[:, :, level] += (actions == level).sum(axis=1)
     outcomes, accounts, counters = batch.outcomes(), batch.accounts(), batch.counters()
@@ -319,8 +323,10 @@ def _limits(scenario: Scenario, group: Group) -> dict[str, Any]:
     if not (limits.target_attainment or limits.admission):
         return {}
     values = asdict(limits) if limits.target_attainment else {"admission": True, "reject_set_back": limits.reject_set_back}
-    if values.get("reserve") == "formula":  # as in the episodes of releases without this setting
-        del values["reserve"]
+    if not limits.as_trained:  # as in the episodes of releases without these settings
+        values.pop("as_trained", None)
+        if values.get("reserve") == FORMULA:
+            del values["reserve"]
     if not limits.make_or_buy:
         values.pop("make_or_buy", None)
     for kind in (scenario.workloads[name] for name in group.workloads):

@@ -1,8 +1,10 @@
 """The settings of a training run, and what follows from them alone. run_config.py adds the checks."""
 
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Annotated
 
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, PolicyCard, resolve_setup
+from wwwserve.agents.policies.training_terms import Training
 from wwwserve.agents.training.settings import Agents, DrawnMarkets, FineTuning, Learner, QuoteSearch, Tracking
 from wwwserve.envs.config_files import Simulation
 from wwwserve.games import Game, game_of
@@ -58,7 +60,9 @@ class RunSettings(Simulation):
     @property
     def served_reserve(self) -> str:
         """That of a node, unless the scenario has its own limits."""
-        return self.env.limits.reserve if self.env.limits.target_attainment else LEARNED
+        training = Training({"limits": vars(self.env.limits)}, asdict(self.market), is_selfish=True)
+        setup = resolve_setup("serve", [PolicyCard(self.title, training)], {AS_TRAINED: True})
+        return str(setup.settings.get("capacity.reserve", LEARNED))
 
     @property
     def training_env(self) -> "Scenario":

@@ -10,6 +10,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,20 +24,18 @@ from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.scenario import Episode, ProviderSpec, simulate
-from live_bridge.training_terms import Training, advice_in, training_of
-from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider, read_card, sets_prices
+from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider
+from wwwserve.agents.policies.serving_setup import NODE_WORD as NODE_WORD  # noqa: PLC0414 - programs import these from here
+from wwwserve.agents.policies.serving_setup import OF_LIMITS as OF_LIMITS  # noqa: PLC0414
+from wwwserve.agents.policies.serving_setup import PolicyCard, resolve_setup
 from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
-from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.games import game_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.reserve import HEADROOM
-from wwwserve.market.autoscaler.state import NO_LIMITS
-from wwwserve.reserve_model import FORMULA
-from wwwserve.served_limits import served_limits
 
 USUAL_PREDICTOR = {"length_predictor": None, "length_forecast_sigma": 0.5}
 """As in conf/env/_base.yaml."""
@@ -52,20 +51,13 @@ ELASTIC_SCENARIO = "waves"
 """The default scenario of an elastic market that no card names."""
 ELASTIC_NODES, ELASTIC_TIME_SCALE = 6, 15.0
 """The defaults there: enough providers to stand in for one that releases its GPU, at a speed that two fast cores can keep."""
-NODE_WORD = "node."
-"""Prefix of settings for nodes; all others are for the scenario."""
 BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
 """For engines on the same machine: by default, vLLM on CPUs starts a worker process per engine, and both busy-wait for each other
 (vllm/platforms/cpu.py). A node and the engine that it starts have one thread each."""
 OF_ENGINES = {"profiles": "profile", "costs_per_hour": "cost_per_hour"}
 """Settings of `wwwserve record`, and those of an entry of --engines that they list."""
-OF_LIMITS = {
-    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", "reserve", "make_or_buy", *NO_LIMITS)},
-    "learn_profile": "engine.learn_profile",
-    "admission": "limits.admission",
-    "reject_set_back": "limits.reject_set_back",
-}
-"""The keys of a scenario's `limits`, and the same settings of a node."""
+_AS_TRAINED = "env.limits.as_trained", "node.capacity.as_trained"
+"""Both set the switch for the nodes and for their simulated twin."""
 SCHEDULERS = ("central", "omniscient", "paper_central", "hindsight")
 
 
@@ -155,6 +147,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--profiles", metavar="FILE,FILE", help="serving profiles by `live_bridge calibrate`, in turn (default: the scenario's)"
     )
     parser.add_argument(
+        "--as-trained", action="store_true", help="limits only veto, and a policy hands over outside its training; also in the twin"
+    )
+    parser.add_argument(
         "settings",
         nargs="*",
         metavar="KEY=VALUE",
@@ -171,7 +166,8 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     engines = _read_engines(args.engines) if getattr(args, "engines", None) else ()
     kind = next((one["kind"] for one in engines if not _settings_of(one).is_fake), args.engine)
     fake = kind == "fake"
-    chosen, trained, is_elastic = _market_and_scenario(args, policies)
+    args, as_trained = _without_switch(args)
+    chosen, trained, is_elastic = _market_and_scenario(args, policies, as_trained=as_trained)
     usual_nodes, fake_time_scale = (ELASTIC_NODES, ELASTIC_TIME_SCALE) if is_elastic else (NODES, FAKE_TIME_SCALE)
     time_scale = args.time_scale if args.time_scale is not None else fake_time_scale if fake else 1.0
     errors = []
@@ -229,47 +225,70 @@ def _is_default_limit(word: str) -> bool:
     return key in keys and parse_value(key, text) is None
 
 
-def _policy_to_follow(policies: Sequence[str], urls: Sequence[str]) -> tuple[dict[str, str], Training | None]:
-    """Return the markets that the policies ask for, in order of precedence, and the training of the first if it is followed."""
-    trainings = {policy: training for policy in policies if (training := _training_to_follow(policy))}
-    markets = {policy: game_of(training.market).market for policy, training in trainings.items()}
-    markets = markets or dict.fromkeys(filter(sets_prices, policies), "open")
-    rules = {policy: "elastic" for policy in policies if policy.partition(":")[0] == "merit_order"}
-    releases = next(iter(markets.values()), None) in {"open", "elastic"}
+def _without_switch(args: argparse.Namespace) -> tuple[argparse.Namespace, bool | None]:
+    """Take `as_trained` out of the settings, since a market without GPU costs has no limits. None = not given."""
+    as_trained = getattr(args, "as_trained", False) or None
+    settings = []
+    for word in args.settings:
+        key, _, text = word.partition("=")
+        if key not in _AS_TRAINED:
+            settings.append(word)
+        elif not isinstance(as_trained := parse_value(key, text), bool):
+            raise ConfigError(f"command line: {key} must be true or false, got {text!r}")
+    if as_trained is False:
+        settings.append(f"{_AS_TRAINED[0]}=false")
+    return argparse.Namespace(**vars(args) | {"settings": settings}), as_trained
+
+
+def _cards_to_follow(policies: Sequence[str], urls: Sequence[str], *, as_trained: bool) -> list[PolicyCard]:
+    """Leave out of the cards what must not choose the market."""
+    cards = [_card_to_follow(policy, as_trained=as_trained) for policy in policies]
+    training = next((card.training for card in cards if card.training), None)
+    releases = game_of(training.market).market in {"open", "elastic"} if training else any(card.sets_prices for card in cards)
     if releases and (sleepless := [url for url in urls if not can_sleep(url)]):
         sys.stderr.write(
             f"warning: the policy releases engines, but {without_secrets(sleepless[0])} has no sleep mode, so this run "
             f"does NOT use the policy's market and scenario; {SLEEP_ADVICE}, or give commands with --engines\n"
         )
-        return rules, None
-    return markets | rules, next(iter(trainings.values()), None)
+        return [replace(card, training=None, sets_prices=False) for card in cards]
+    return cards
 
 
-def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> tuple[list[str], dict[str, dict[str, Any]], bool]:
+def _market_and_scenario(
+    args: argparse.Namespace, policies: Sequence[str], *, as_trained: bool | None
+) -> tuple[list[str], dict[str, dict[str, Any]], bool]:
     """Return the overrides that choose them, the groups that come from a card instead, and whether the market is elastic."""
     given = given_settings(args)
-    cards, training = _policy_to_follow(policies, _list(args.urls))
-    market = choose_market("compare", explicit=given.get("market"), cards=cards)
-    is_elastic = bool(load_terms(market.name).elastic)
+    values: dict[str, Any] = dict(given)
+    values |= {
+        key: parse_value(key, given[key])
+        for key in ("market.elastic", "env.limits", "env.limits.target_attainment")
+        if key in given
+    }
+    if as_trained is not None:
+        values[_AS_TRAINED[0]] = as_trained
+    cards = _cards_to_follow(policies, _list(args.urls), as_trained=bool(as_trained))
+    follows_scenario = any(card.training for card in cards) and not args.scenario and "env" not in given
+    names = {True: args.scenario or ELASTIC_SCENARIO, False: args.scenario or SCENARIO}
+    scenarios = {is_elastic: _scenario_values(given.get("env") or name) for is_elastic, name in names.items()}
+    setup = resolve_setup("compare", cards, values, scenario=None if follows_scenario else scenarios)
+    is_elastic = bool(values.get("market.elastic", load_terms(setup.market.name).elastic))
     if policies:
-        warn_once(str(market))
-    words, trained = [], {}
-    if market.source == "card" and training:
+        warn_once(str(setup.market))
+    words, trained, training = [], {}, setup.training
+    if setup.market.source == "card" and training:
         trained["market"] = training.market
-    elif market.source == "card":
-        words.append(f"market={market.name}")
-    if "market.elastic" in given:
-        is_elastic = bool(parse_value("market.elastic", given["market.elastic"]))
-    scenario = args.scenario or (ELASTIC_SCENARIO if is_elastic else SCENARIO)
-    if training and not args.scenario and "env" not in given:
+    elif setup.market.source == "card":
+        words.append(f"market={setup.market.name}")
+    if training and follows_scenario:
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
     else:
-        words.append(f"env={scenario}")
-    env = trained.get("env") or _scenario_values(given.get("env") or scenario)
-    words += _choose_forecasts(env, given, is_elastic=is_elastic)
-    if is_elastic and (load_terms(market.name).payment or (training and training.is_selfish)):
-        sets_reserve = "env" not in trained and (env.get("limits") or {}).get("reserve", FORMULA) != FORMULA
-        words += _limits_of_serve(env, given, () if sets_reserve else policies)
+        words.append(f"env={names[is_elastic]}")
+    words += _choose_forecasts(trained.get("env") or scenarios[is_elastic], given, is_elastic=is_elastic)
+    words += [f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in setup.settings.items()]
+    if setup.adviser:
+        name = (folder_of(setup.adviser.name) or Path()).name
+        warn_once(f"reserve: {setup.adviser.reserve} for every policy, as {name} advises; node.capacity.reserve sets another")
     return words, trained, is_elastic
 
 
@@ -302,38 +321,6 @@ def _choose_forecasts(env: dict[str, Any], given: dict[str, str], *, is_elastic:
     return ["env.size_estimator=true"] if env.get("size_estimator") is None else []
 
 
-def _advised_reserve(policies: Sequence[str]) -> str | None:
-    """Return the reserve of the first policy whose card advises to serve it."""
-    for folder in filter(None, map(folder_of, policies)):
-        advice = advice_in(read_card(folder))
-        if advice and not advice.other_policy:
-            warn_once(f"reserve: {advice.reserve} for every policy, as {folder.name} advises; node.capacity.reserve sets another")
-            return advice.reserve
-    return None
-
-
-def _limits_of_serve(env: dict[str, Any], given: dict[str, str], policies: Sequence[str] = ()) -> list[str]:
-    """Return the overrides that give simulated providers the limits of the nodes, by default those of `serve`."""
-    limits = {key: given[NODE_WORD + setting] for key, setting in OF_LIMITS.items() if NODE_WORD + setting in given}
-    has_other_goal = {"node.capacity.miss_worth_s", "node.capacity.miss_cost"} & given.keys() and "target_attainment" not in limits
-    has_no_target = any(
-        key in given and parse_value(key, given[key]) is None for key in ("env.limits", "env.limits.target_attainment")
-    )
-    if env.get("front_door") or has_other_goal or has_no_target:
-        return []
-    is_reserve_set = any(key in limits or f"env.limits.{key}" in given for key in ("reserve", "headroom"))
-    if not is_reserve_set and (advised := _advised_reserve(policies)):
-        limits["reserve"] = advised
-    has_target = "target_attainment" in limits
-    has_headroom = "headroom" in limits or "env.limits.headroom" in given  # of the formula
-    for key, value in served_limits(env.get("limits") or {}).items():
-        if not (key == "reserve" and has_headroom):
-            limits.setdefault(key, str(value).lower())
-    if has_target:
-        limits.setdefault("min_running", "1")
-    return [f"env.limits.{key}={value}" for key, value in limits.items() if f"env.limits.{key}" not in given]
-
-
 def can_sleep(url: str) -> bool:
     """Return whether a server has vLLM's sleep mode."""
     root = url.rstrip("/").removesuffix("/v1")
@@ -351,13 +338,14 @@ def can_sleep(url: str) -> bool:
         return False
 
 
-def _training_to_follow(policy: str) -> Training | None:
-    """Shipped policies of the markets without GPU costs run in the default market and scenario, as they always have."""
-    training, folder = training_of(policy), folder_of(policy)
-    is_shipped = folder is not None and folder.resolve().parent == (ROOT / FOLDER).resolve()
-    if is_shipped and sets_prices(policy):  # it was trained on many markets, and runs in the default one
-        return None
-    return None if training is None or (is_shipped and not training.is_elastic) else training
+def _card_to_follow(policy: str, *, as_trained: bool) -> PolicyCard:
+    """Without `as_trained`, shipped policies of the markets without GPU costs run in the default market and scenario."""
+    card, folder = PolicyCard.read(policy), folder_of(policy)
+    if card.training is None or folder is None or folder.resolve().parent != (ROOT / FOLDER).resolve():
+        return card
+    if card.sets_prices:  # it was trained on many markets, and runs in the default one
+        return replace(card, training=None)
+    return card if card.training.is_elastic or as_trained else replace(card, training=None)
 
 
 def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
@@ -475,6 +463,9 @@ def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
         settings.setdefault("capacity.make_or_buy", False)
     if "reserve" in limits and limits["headroom"] == HEADROOM:  # on a node, it would count as the owner's lower bound
         del settings["capacity.headroom"]
+    if limits.get("as_trained"):  # what the twin does not have, the node must not take from a card
+        objectives = (f"{key}.{tier}" for key in ("ttft_s", "tpot_s") for tier in TIER_NAMES)
+        settings = dict.fromkeys(("capacity.headroom", *objectives)) | settings
     return settings
 
 

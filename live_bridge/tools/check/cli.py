@@ -41,6 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--policy", metavar="FOLDER", help=f"its card sets market and reward (default: {OPEN_POLICY})")
     add("--fine-tune", action="store_true", help="first train --policy, or a shipped one, for these engines; run a control too")
+    add("--as-trained", action="store_true", help="limits only veto, and the policy hands over outside its training")
     add("--training-seed", type=int, default=0, metavar="N", help="of --fine-tune; the episodes stay the same (default: 0)")
     add("--baseline", metavar="NAME", help="default: always_on, or paper in a market without GPU costs")
     source = parser.add_mutually_exclusive_group(required=True)
@@ -128,6 +129,8 @@ def _set_up(args: argparse.Namespace) -> Experiment:
     _check_options(args)
     checked = args.policy or OPEN_POLICY
     settings, tuning = _split_settings(args) if args.fine_tune else (args.settings, None)
+    if getattr(args, "as_trained", False):
+        settings = ["env.limits.as_trained=true", *settings]
     market = read_cluster(settings, [checked])
     policies = checked, args.baseline or ("always_on" if market.is_elastic else "paper")
     for policy in policies:

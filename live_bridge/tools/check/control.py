@@ -50,7 +50,16 @@ async def simulate_reserve_alone(
 async def simulate_tuned_rule(
     experiment: Experiment, profiles: Sequence[str], episode_s: float, samples: sizing.Samples, folder: Path
 ) -> sizing.Samples:
-    """Return the policy's gains over the rule, under the same limits and on the episodes of `samples`."""
+    """Return the policy's gains over the rule, on the episodes of `samples`.
+
+    The rule has the policy's limits. If those only veto, it plays without `as_trained` too, and gets the better result.
+    """
     [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[TUNED_RULE]))["played"]
+    limits = {}
+    if samples.get("env", {}).get("limits", {}).get("as_trained"):
+        plain = replace(experiment, settings=[*experiment.settings, "env.limits.as_trained=false"])
+        [other] = (await sizing.simulate(plain, profiles, episode_s, folder, policies=[TUNED_RULE]))["played"]
+        if fmean(other["welfare"]) > fmean(played["welfare"]):
+            played, limits = other, {"is_without_switch": True}
     pairs = zip(samples["played"][0]["welfare"], played["welfare"], strict=True)
-    return {"name": TUNED_RULE, "gains": [policy - rule for policy, rule in pairs]}
+    return {"name": TUNED_RULE, "gains": [policy - rule for policy, rule in pairs]} | limits

@@ -1,0 +1,295 @@
+"""Resolves how a policy is served: market, role, decision interval, reserve and limits.
+
+A command that runs nodes keeps its released defaults, and follows more of the policy's card with `capacity.as_trained`.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Literal, Self
+
+from wwwserve.agents.policies.registry import CARD_FILE, advised_reserve, folder_of, read_card, sets_prices
+from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, training_in
+from wwwserve.conf import ConfigError
+from wwwserve.conf.market_choice import DEFAULT_MARKETS, MarketChoice, choose_market
+from wwwserve.games import game_of
+from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.market.autoscaler.state import NO_LIMITS
+from wwwserve.market.market_config import MarketConfig
+from wwwserve.reserve_model import FORMULA, LEARNED
+from wwwserve.served_limits import served_limits
+
+AS_TRAINED = "capacity.as_trained"
+MISS_COST, MISS_WORTH, TARGET = "capacity.miss_cost", "capacity.miss_worth_s", "capacity.target_attainment"
+ELASTIC_INTERVAL_S = 20.0
+"""The decision interval of a node that can release an engine."""
+NODE_WORD = "node."
+"""Prefix of a local market's settings for nodes; all others are for the scenario."""
+OF_LIMITS = {
+    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", "reserve", "make_or_buy", "as_trained", *NO_LIMITS)},
+    "learn_profile": "engine.learn_profile",
+    "admission": "limits.admission",
+    "reject_set_back": "limits.reject_set_back",
+}
+"""The keys of a scenario's `limits`, and the same settings of a node."""
+
+
+@dataclass(frozen=True)
+class PolicyCard:
+    """What is known of a policy without loading it. A rule has only a name."""
+
+    name: str
+    training: Training | None = None  # as a provider
+    fleet_training: Training | None = None  # as one operator's fleet
+    sets_prices: bool = False
+    reserve: str | None = None  # the advised one
+
+    @classmethod
+    def read(cls, policy: str) -> Self:
+        """Raise PolicyError for a damaged card."""
+        folder = folder_of(policy)
+        card = read_card(folder) if folder else {}
+        training = training_in(card)
+        return cls(policy, training, None if training else config_in(card), sets_prices(policy), advised_reserve(card))
+
+
+@dataclass(frozen=True)
+class Engines:
+    """What the setup needs to know of a node's engines."""
+
+    count: int = 1
+    may_release: bool = False
+    are_fake: bool = False  # and none has a setting for its release
+
+
+@dataclass(frozen=True)
+class Setup:
+    market: MarketChoice
+    terms: MarketConfig
+    settings: dict[str, Any] = field(default_factory=dict)  # to add, by full key: a node's, or a scenario's for `compare`
+    training: Training | None = None  # whose market and scenario the command follows
+    adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
+
+
+def resolve_setup(
+    command: Literal["serve", "serve --public", "compare"],
+    cards: Sequence[PolicyCard],
+    given: Mapping[str, Any],
+    stored: str | None = None,
+    *,
+    default_market: str | None = None,
+    engines: Engines = Engines(),
+    scenario: Mapping[bool, Mapping[str, Any]] | None = None,
+) -> Setup:
+    """Return the market, and the settings that the user has left open.
+
+    command    `compare` also stands for `up` and `check`
+    cards      of the policies that the user has named
+    given      the user's settings by full key, which always win
+    stored     the market of an invite or a data folder
+    scenario   of `compare`, by whether its market is elastic; None = that of the card
+    errors     ConfigError
+    """
+    if command == "compare":
+        return _local_market_setup(cards, given, scenario or {})
+    card = cards[0] if cards else None
+    market = _node_market(command, card, given, stored, default_market or DEFAULT_MARKETS["serve"])
+    followed = (card.training or card.fleet_training) if card and given.get(AS_TRAINED) else None
+    terms = followed.terms if followed and market.source == "card" else read_terms(market.name)
+    settings = _role(card, terms, given, engines)
+    if "decision_interval_s" not in given and (engines.may_release or MISS_COST in settings or given.get(MISS_COST)):
+        settings["decision_interval_s"] = ELASTIC_INTERVAL_S
+    if card and followed:
+        trained = _trained_settings(
+            card, followed, terms, given, engines, is_provider=MISS_COST in settings or bool(given.get(MISS_COST))
+        )
+        settings |= {key: value for key, value in trained.items() if not _is_given(key, given)}
+    return Setup(market, terms, settings, followed)
+
+
+def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
+    """Return what the market's `miss_price` is worth in the currency of `cost_per_hour`."""
+    return max(terms.miss_price, 1e-9) / credits_per_unit
+
+
+def _is_given(key: str, given: Mapping[str, Any]) -> bool:
+    """A null asks for the default of a goal or a reserve, and turns any other setting off."""
+    if key in (MISS_COST, MISS_WORTH, TARGET, "capacity.reserve"):
+        return given.get(key) is not None
+    return key in given or key.partition(".")[0] in given
+
+
+def _node_market(command: str, card: PolicyCard | None, given: Mapping[str, Any], stored: str | None, default: str) -> MarketChoice:
+    """Without `as_trained`, only the founder of a new invite-only network follows a card."""
+    cards = {}
+    if card and given.get(AS_TRAINED):
+        if training := card.training or card.fleet_training:
+            cards[card.name] = training.market_name or str((folder_of(card.name) or Path()).absolute() / CARD_FILE)
+        elif market := _market_of_rule(card):
+            cards[card.name] = market
+    elif card and card.training and command == "serve --public":
+        competes = card.training.market.get("payment") or (card.training.is_elastic and card.training.is_selfish)
+        cards[card.name] = game_of(card.training.market).market if competes else default
+    return choose_market(
+        command, explicit=given.get("market"), stored=stored, cards=cards, default=default if command == "serve" else None
+    )
+
+
+def _market_of_rule(card: PolicyCard) -> str | None:
+    if card.sets_prices:
+        return "open"
+    return "elastic" if card.name.partition(":")[0] == "merit_order" else None
+
+
+def _role(card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any], engines: Engines) -> dict[str, Any]:
+    """Give a provider of an elastic market the cost of a miss that its policy was trained with, and a target.
+
+    Its only engine may be released, unless the operator has named a target. Without any target, it has no other limits either.
+    """
+    as_trained, training = given.get(AS_TRAINED), card.training if card else None
+    settings: dict[str, Any] = {}
+    if terms.elastic and not (given.get(MISS_WORTH) or given.get(MISS_COST)):
+        if training and training.is_elastic and (training.is_selfish or as_trained):
+            settings[MISS_COST] = training.weights.miss_cost
+        elif terms.payment and (card is None or card.sets_prices):
+            settings[MISS_COST] = default_miss_cost(terms)
+    if given.get(TARGET) or not (settings or given.get(MISS_COST)):
+        return settings
+    if settings or as_trained:
+        settings[TARGET] = TARGET_ATTAINMENT
+    if engines.count == 1:
+        lifted = {"min_running": 0} if TARGET in settings else NO_LIMITS
+        settings |= {f"capacity.{key}": value for key, value in lifted.items() if f"capacity.{key}" not in given}
+    return settings
+
+
+def _trained_settings(
+    card: PolicyCard, training: Training, terms: MarketConfig, given: Mapping[str, Any], engines: Engines, *, is_provider: bool
+) -> dict[str, Any]:
+    """Return the settings of a node that a card states."""
+    settings = _objectives(training.env, given)
+    if interval_s := training.env.get("decision_interval_s"):
+        settings["decision_interval_s"] = interval_s
+    if training.is_elastic and engines.are_fake:
+        settings["engine.release"] = "sleep"
+    if card.fleet_training:
+        return settings | _fleet_limits(training.env.get("front_door") or {}, given)
+    limits = training.env.get("limits") or {}
+    if limits.get("admission") is not None:
+        settings["limits.admission"] = limits["admission"]
+    if is_provider and training.is_elastic and terms.elastic and not given.get(MISS_WORTH):
+        settings |= _provider_limits(limits, card.reserve, given, engines)
+        rate = default_miss_cost(terms, 1.0) / training.weights.miss_cost
+        if terms.payment and not given.get(MISS_COST) and not math.isclose(rate, DEFAULT_RATE):
+            settings["ledger.credits_per_unit"] = rate
+    if limits.get("reject_set_back") and _has_admission(settings | dict(given)):
+        settings["limits.reject_set_back"] = True
+    return settings
+
+
+def _has_admission(settings: Mapping[str, Any]) -> bool:
+    if settings.get("limits.admission") is not None:
+        return bool(settings["limits.admission"])
+    return any(value for key, value in settings.items() if key.startswith(("ttft_s", "tpot_s")))
+
+
+def _objectives(env: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the strictest objectives of each trained tier. Other tiers stay as they are, and so do all if episodes draw them."""
+    workloads = env.get("workloads") or {}
+    names = [name for group in env.get("providers") or () for name in group.get("workloads", ())]
+    used = [workloads[name] for name in names if workloads.get(name, {}).get("service_tier") in TIER_NAMES]
+    settings: dict[str, Any] = {}
+    if env.get("draw"):
+        return settings
+    for workload in used:
+        tier = workload["service_tier"]
+        deadline_s = given.get(f"slo_s.{tier}", math.inf)
+        if deadline_s is None:  # the operator does not offer this tier
+            continue
+        settings.setdefault("service_tier", tier)
+        for kind in ("slo_s", "ttft_s", "tpot_s"):
+            if seconds := workload.get(kind):
+                key = f"{kind}.{tier}"
+                settings[key] = min(seconds, deadline_s, settings.get(key, math.inf))
+    return settings
+
+
+def _provider_limits(limits: Mapping[str, Any], advised: str | None, given: Mapping[str, Any], engines: Engines) -> dict[str, Any]:
+    """An operator's `headroom` keeps the formula, and an operator's target keeps an engine running, as without a card."""
+    own = dict(limits) if limits.get("target_attainment") else {}
+    if own:
+        own["reserve"] = own.get("reserve", FORMULA)  # the only one before the setting existed
+    if advised:
+        own["reserve"] = advised
+    dropped = {"as_trained", "admission", "reject_set_back"}
+    if own.get("headroom") == HEADROOM:
+        dropped.add("headroom")
+    if given.get("capacity.headroom"):
+        dropped.add("reserve")
+    if given.get(TARGET) or engines.count > 1:
+        dropped.add("min_running")
+    return {OF_LIMITS[key]: value for key, value in own.items() if key in OF_LIMITS.keys() - dropped and value is not None}
+
+
+def _fleet_limits(door: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    settings = {f"capacity.{key}": door[key] for key in NO_LIMITS if key in door}
+    if not any(map(given.get, (MISS_COST, MISS_WORTH, TARGET))):
+        settings |= {f"capacity.{key}": door[key] for key in ("miss_worth_s", "target_attainment") if door.get(key)}
+    has_target = not any(map((settings | dict(given)).get, (MISS_COST, MISS_WORTH)))
+    if has_target and door.get("floor_headroom", FLOOR_HEADROOM) != FLOOR_HEADROOM:
+        settings["capacity.headroom"] = max(door["floor_headroom"], 0.1)  # the least that a node takes
+    return settings
+
+
+def _local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], scenario: Mapping[bool, Mapping[str, Any]]) -> Setup:
+    """The first policy with a training sets the market, or else a rule that needs one."""
+    training = next((card.training for card in cards if card.training), None)
+    markets = {card.name: game_of(card.training.market).market for card in cards if card.training}
+    markets = markets or {card.name: "open" for card in cards if card.sets_prices}
+    markets |= {card.name: "elastic" for card in cards if _market_of_rule(card) == "elastic"}
+    market = choose_market("compare", explicit=given.get("market"), cards=markets)
+    terms = read_terms(market.name)
+    is_elastic = bool(given.get("market.elastic", terms.elastic))
+    env = scenario.get(is_elastic, training.env if training else {})
+    own = env.get("limits") or {}
+    stated = own.get("as_trained") or (training and (training.env.get("limits") or {}).get("as_trained"))
+    as_trained = bool(given.get("env.limits.as_trained", stated))
+    if not is_elastic or env.get("front_door") or not (as_trained or terms.payment or (training and training.is_selfish)):
+        return Setup(market, terms, {}, training)
+    sets_reserve = bool(scenario) and own.get("reserve") not in (FORMULA, None)
+    is_reserve_set = any(place + key in given for place in ("env.limits.", "node.capacity.") for key in ("reserve", "headroom"))
+    adviser = None if sets_reserve or is_reserve_set else next((card for card in cards if card.reserve), None)
+    limits = _limits_of_nodes(own, given, adviser.reserve if adviser else None, as_trained=as_trained)
+    if as_trained and sets_reserve and "node.capacity.reserve" not in given:
+        limits["reserve"] = own["reserve"]
+    settings = {f"env.limits.{key}": value for key, value in limits.items() if f"env.limits.{key}" not in given}
+    if as_trained:
+        settings["env.limits.as_trained"] = True
+    return Setup(market, terms, settings, training, adviser if limits else None)
+
+
+def _limits_of_nodes(own: Mapping[str, Any], given: Mapping[str, Any], advised: str | None, *, as_trained: bool) -> dict[str, Any]:
+    """Return the limits that make simulated providers play like the nodes, by default like those of `serve`."""
+    limits = {key: given[NODE_WORD + setting] for key, setting in OF_LIMITS.items() if NODE_WORD + setting in given}
+    has_target = "target_attainment" in limits
+    goals = () if has_target else (MISS_WORTH,) if as_trained else (MISS_WORTH, MISS_COST)
+    without_target = [NODE_WORD + key for key in goals if NODE_WORD + key in given]
+    without_target += [key for key in ("env.limits", "env.limits.target_attainment") if key in given and given[key] is None]
+    if without_target and as_trained:
+        raise ConfigError(f"command line: {without_target[0]} removes the target, which as_trained needs; leave out one of them")
+    if without_target:
+        return {}
+    if advised:
+        limits["reserve"] = advised
+    has_headroom = "headroom" in limits or "env.limits.headroom" in given  # of the formula
+    for key, value in served_limits(own).items():
+        if not (key == "reserve" and has_headroom):
+            limits.setdefault(key, value)
+    if has_target:
+        limits.setdefault("min_running", 1)
+    if own.get("reserve", FORMULA) is None:  # all policies get the same one
+        limits.setdefault("reserve", FORMULA if has_headroom else LEARNED)
+    return limits
