@@ -53,7 +53,7 @@ class _Loop(ThreadlessLoop):
         return self.now_s
 
 
-def _patch(loop: _Loop) -> None:
+def _patch(loop: _Loop, *, keeps_event_logs: bool = False) -> None:
     """Replace clocks and threads before live_bridge binds them, and save work that decides nothing."""
     virtual_patches.patch(loop.read_clock, lambda: 1.8e9 + loop.read_clock())
 
@@ -66,7 +66,8 @@ def _patch(loop: _Loop) -> None:
     load_generator.PROBE_S = 1.0
     server.FakeEngineServer.__init__ = partialmethod(server.FakeEngineServer.__init__, stream_interval=16)
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
-    EventLog.write = lambda *_: None
+    if not keeps_event_logs:
+        EventLog.write = lambda *_: None
     vars(identity).update(  # nobody forges a signature here
         crypto_sign=lambda message, secret: hashlib.blake2b(message, key=secret).digest(), crypto_sign_open=lambda *_: b""
     )

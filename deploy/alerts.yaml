@@ -114,3 +114,11 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is outside its network, or does not fit its peers'
           description: *doctor
+
+      - alert: WWWServePolicyHandedOver
+        expr: wwwserve_policy_handed_over_engines > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'The default provider has decided for an hour at {{ $labels.instance }}, in place of its policy'
+          description: Fine-tune the policy for this traffic. `live_bridge doctor` names the inputs outside its training.

@@ -81,3 +81,18 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bob, direction: receivable, severity: warning}
             exp_annotations: {summary: bob has 12.00 credits receivable that wait for the ledger, description: *keeper}
+
+  - name: a handover alerts only if it lasts
+    interval: 1m
+    input_series:
+      - {series: 'wwwserve_policy_handed_over_engines{instance="brief"}', values: 1x30 0x40}
+      - {series: 'wwwserve_policy_handed_over_engines{instance="lasting"}', values: 1x70}
+    alert_rule_test:
+      - {eval_time: 25m, alertname: WWWServePolicyHandedOver}
+      - eval_time: 65m
+        alertname: WWWServePolicyHandedOver
+        exp_alerts:
+          - exp_labels: {instance: lasting, severity: warning}
+            exp_annotations:
+              summary: The default provider has decided for an hour at lasting, in place of its policy
+              description: Fine-tune the policy for this traffic. `live_bridge doctor` names the inputs outside its training.

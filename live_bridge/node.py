@@ -45,7 +45,7 @@ from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
-from live_bridge.scheduler.events import HandedOver, PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
+from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -200,8 +200,7 @@ class Node:
         policy, reserve = report["policy_version"], report["reserve_version"]
         self.runner.dispatch(PolicyLoaded(policy, reserve, settings.decision_interval_s, starts_engines=is_new_policy))
         self.policy_runner.standby = deployment.standby
-        if self.runner.view.handed_over() and (is_new_policy or deployment.standby is None):
-            self.runner.dispatch(HandedOver([]))
+        self.node_status.handover.update()
         if terms.quote_peers:
             self.runner.dispatch(
                 QuoteFunctionLoaded(list(quote.weights), register(quote.function), deployment.quote_ranks_own_engines)

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from wwwserve.agents.policies.inference import OnnxPolicy
+from wwwserve.agents.policies.inference import OnnxPolicy, PartlyFixedPolicy
 from wwwserve.agents.policies.interface import Actions, Policy
 from wwwserve.agents.policies.registry import OPEN_POLICY, folder_of
 from wwwserve.market.action import PRICE_LEVELS
@@ -20,6 +20,8 @@ def why_no_handover(policy: Policy, terms: MarketConfig) -> str | None:
     """Return None if the policy can hand over in this market."""
     if not isinstance(policy, OnnxPolicy) or not policy.card["observation"].get("ranges"):
         return "it has no card with the ranges of its training"
+    if isinstance(policy, PartlyFixedPolicy):
+        return "the default provider would not keep the levels that you have fixed"
     if not terms.payment or policy.observation_version == FLEET_VERSION:
         return "its game has no default provider"
     if terms.markups != PRICE_LEVELS:

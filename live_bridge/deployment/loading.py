@@ -11,7 +11,7 @@ from live_bridge.deployment.version import Version, policy_version, reserve_vers
 from live_bridge.errors import UserError
 from live_bridge.scheduler.policy_runner import load_policy, standby_for
 from live_bridge.scheduler.user_quote import import_payment_rule
-from wwwserve.agents.policies.handover import Standby
+from wwwserve.agents.policies.handover import Standby, why_no_handover
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
 from wwwserve.market.quote_function import Kind, UserQuote
@@ -75,6 +75,9 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
     policy = load_policy(settings.policy, settings.decision_interval_s, seed)
     policy.adapt(terms)
     reserve = settings.capacity.reserve_model if settings.reserve_target else None
+    warnings = [*policy_warnings(policy, settings, terms)]
+    if settings.capacity.as_trained and (obstacle := _why_never_handed_over(policy, settings, terms)):
+        warnings.append(f"{policy.name} never hands over outside its training, since {obstacle}")
     return Deployment(
         settings=settings,
         terms=terms,
@@ -82,10 +85,18 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
         policy_version=policy_version(policy, settings.policy),
         reserve_version=reserve_version(reserve) if reserve else None,
         payment_rule=_payment_rule(settings, terms),
-        warnings=[*policy_warnings(policy, settings, terms)],
+        warnings=warnings,
         sources=read_sources(),
         standby=standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None,
     )
+
+
+def _why_never_handed_over(policy: LoadedPolicy, settings: NodeSettings, terms: MarketConfig) -> str | None:
+    if obstacle := why_no_handover(policy.policy, terms):
+        return obstacle
+    if not settings.reserve_target:
+        return "the node is no provider with a target; set capacity.miss_cost and capacity.target_attainment"
+    return None
 
 
 def _payment_rule(settings: NodeSettings, terms: MarketConfig) -> UserQuote | None:

@@ -74,6 +74,7 @@ class EngineManager:
         self._state_file = StateFile(Path(node.settings.data_dir))
         self._description = DescriptionFile(Path(node.settings.data_dir))
         self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self._tell)
+        node.status.handover.engine_names = lambda: {engine.monitor.index: engine.settings.label for engine in self.engines}
         self._told: dict[int, on.EngineConfigured] = {}
         self._speeds: dict[EngineController, Comparison] = {}
         self._alias_errors: list[str] = []

@@ -10,7 +10,7 @@ from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.sampler import ProgressSampler
 from live_bridge.former_names import former_arguments, restore_former_names
-from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, HandedOver, PolicyDecided, PolicyQueried, Tick
+from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, PolicyDecided, PolicyQueried, Tick
 from live_bridge.scheduler.policy_runner import PolicyDecision, Seen
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market import saturation
@@ -163,7 +163,8 @@ class PeriodicTasks:
         """
         view, now = self._runner.view, self._runner.clock.now()
         first = view.engine(0)
-        node, situation = first.node, (self._policy_runner.loads, first.node.peers_alive, view.is_down())
+        node = first.node
+        situation = self._policy_runner.loads, node.peers_alive, view.is_down(), view.handed_over()
         has_work = view.open_requests() or first.load.record.running or sum(node.market_demand) > NO_DEMAND_TPS
         if has_work or view.may_release_an_engine(now) or node.paper_rules or situation != self._situation:
             self._situation, self._stirred_s = situation, now
@@ -195,9 +196,7 @@ class PeriodicTasks:
         self._metrics.decision("policy" if verdict.action else "paper", verdict.failure)
         self._status.decided(verdict)
         self._status.policy_watch.record(self._policy_runner.baseline, verdict, self._runner.view, self._runner.clock.now())
-        outside = self._status.policy_watch.engines_outside() if self._policy_runner.standby else []
-        if outside != self._runner.view.handed_over():
-            self._runner.dispatch(HandedOver(outside))
+        self._status.handover.update()
 
 
 restore_former_names(__name__)

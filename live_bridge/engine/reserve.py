@@ -36,7 +36,7 @@ class LearnedReserve:
         """Why the formula applies in place of the model."""
         self.applied_s = 0.0
         """Time for which the model has sized the reserve."""
-        self._ticked_s = 0.0
+        self._ticked_s = self._saved_s = 0.0
         self._runner = runner
         self._path = data_dir / HISTORY_FILE
         self._tell = tell
@@ -61,19 +61,24 @@ class LearnedReserve:
         for engine in engines.values():
             if engine.node.is_learned and (self.model is None or not learned.applies(engine.node)):  # until a reload
                 self._runner.dispatch(on.ReserveSized(engine.index, []))
-        nodes = [engine.node for engine in engines.values() if learned.applies(engine.node)]
-        if self.model is None or not nodes:
-            self.fallback = None
-            return
         now = self._runner.clock.now()
         if any(engine.node.is_learned for engine in engines.values()):
             self.applied_s += now - self._ticked_s
         self._ticked_s = now
+        if self.model is None:
+            self.fallback = None
+            return
         due = [engine for engine in engines.values() if learned.is_due(engine.node, now)]
         for engine in due:
             self._runner.dispatch(query_reserve(self.model, engine))
-        self._announce(nodes[0], was_queried=any(engine.node is nodes[0] for engine in due))
-        if any(not engine.node.unrecorded_s for engine in due):  # an idle market adds nothing
+        if first := next((engine for engine in engines.values() if learned.applies(engine.node)), None):
+            self._announce(first.node, was_queried=first in due)
+        else:
+            self.fallback = None
+        is_save_due = now >= self._saved_s + learned.INTERVAL_S
+        awaiting_handover = [engine for engine in engines.values() if is_save_due and engine.node.formula_inside]
+        if any(not engine.node.unrecorded_s for engine in due + awaiting_handover):  # an idle market adds nothing
+            self._saved_s = now
             histories = {name: {key: getattr(engine.node, key) for key in _SHAPES} for name, engine in engines.items()}
             save_histories(self._path.parent, histories)
 

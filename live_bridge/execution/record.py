@@ -78,6 +78,7 @@ class RequestRecord:
     is_answered_by_duplicate: bool = False
     outcome: str = "in_flight"
     latency_s: float | None = None
+    is_handed_over: bool = False  # the default provider had set the levels of its own engine
 
     @property
     def last(self) -> Decision:

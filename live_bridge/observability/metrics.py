@@ -331,6 +331,10 @@ class NodeMetrics:
         self._days_left.set(float("inf"))
         self._target = gauge("wwwserve_slo_target_ratio", "The node's target for SLO attainment; 0 without one.")
         self._outside = gauge("wwwserve_policy_inputs_outside", "Inputs of the policy that stay far outside those of its training.")
+        self._handed_over = gauge(
+            "wwwserve_policy_handed_over_engines",
+            "Engines that a policy served as trained has handed over to the default provider.",
+        )
         self._up = gauge(
             "wwwserve_engine_up", "1 while any engine answers, or would start for a request; wwwserve_engine_state tells of each."
         )
@@ -450,6 +454,9 @@ class NodeMetrics:
 
     def inputs_outside(self, count: int) -> None:
         self._outside.set(count)
+
+    def handed_over(self, engines: int) -> None:
+        self._handed_over.set(engines)
 
     def bug(self) -> None:
         self._bugs[()] += 1

@@ -2,7 +2,7 @@
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from copy import copy
 from typing import Any
 
@@ -40,28 +40,38 @@ class PolicyWatch:
 
     def record(self, policy: LoadedPolicy, decision: PolicyDecision, view: SchedulerView, now: float) -> None:
         """Take a decision that the scheduler has just put in force."""
-        card = getattr(policy.policy, "card", {})
-        identity = policy.name, card.get("policy_sha256")
-        if identity != self._identity:
-            self._identity = identity
-            self._drift = None
-            self._choices.clear()
-            self._announce(policy.name, {})
+        card = self._follow(policy)
         if decision.action is not None:
             observations = view.seen()[0]
             if self._drift is None or self._drift.observation_size != observations.shape[1]:
                 self._drift = InputDrift(card, *observations.shape)
             self._drift.resize(len(observations))
             self._drift.record(observations, now - self._decided_s)
+            self._decided_s = now
             self._announce(policy.name, self._drift.outliers(self._drift.is_outside))
             if not view.awaits_demand():
                 self._count_choices(policy, [decision.action, *decision.others], view)
         self._left_on = {engine.index: not engine.node.withdrawn for engine in view.engines()}
-        self._decided_s = now
 
-    def engines_outside(self) -> list[int]:
-        """Return the engines with an input that stays far outside the policy's training."""
-        return [] if self._drift is None else np.flatnonzero(self._drift.is_outside.any(axis=1)).tolist()
+    def engines_outside(self, policy: LoadedPolicy, engine_count: int, listed: Container[int]) -> list[int]:
+        """Return the engines with an input that stays far outside the policy's training, and forget those no longer `listed`."""
+        self._follow(policy)
+        if self._drift is None:
+            return []
+        self._drift.resize(engine_count)
+        self._drift.forget(np.array([index not in listed for index in range(engine_count)]))
+        return [int(index) for index in np.flatnonzero(self._drift.is_outside.any(axis=1))]
+
+    def _follow(self, policy: LoadedPolicy) -> dict[str, Any]:
+        """Start again if the policy or its ranges have changed; return its card."""
+        card: dict[str, Any] = getattr(policy.policy, "card", {})
+        identity = policy.name, card.get("policy_sha256"), card.get("observation", {}).get("ranges")
+        if identity != self._identity:
+            self._identity = identity
+            self._drift = None
+            self._choices.clear()
+            self._announce(policy.name, {})
+        return card
 
     def _announce(self, policy: str, outliers: dict[str, str]) -> None:
         self._warning = drift_warning(policy, outliers) if outliers else None
@@ -80,7 +90,7 @@ class PolicyWatch:
         can_release = getattr(policy.policy, "observation_version", 2) > 2
         for row, (engine, action) in enumerate(zip(view.engines(), actions, strict=False)):
             node = engine.node
-            if node.down or not node.online:
+            if node.down or not node.online or node.handed_over:
                 continue
             if unmasked is not None:
                 self._count("routing", "followed" if np.array_equal(unmasked[row, :COMMIT], action[:COMMIT]) else "masked")

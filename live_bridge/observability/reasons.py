@@ -75,6 +75,7 @@ NEEDS_PEER = {
     "late_here": "It risked its deadline here, so idle peers were asked.",
     "failed_here": "An own engine had failed it.",
 }
+HANDED_OVER = "The default provider had set the levels, since the policy's inputs were far outside its training."
 _KEYS = {"": "undecided", QUEUE_FULL: "queue_full", EXPECTED_LATE: "expected_late", TOO_LATE: "too_late", SET_BACK: "set_back"}
 
 

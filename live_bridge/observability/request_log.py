@@ -12,7 +12,7 @@ from live_bridge.execution.record import MAX_ID_BYTES, NO_QUOTE, Candidate, Deci
 from live_bridge.execution.request import MOST_TOKENS
 from live_bridge.http.types import Request, header_of
 from live_bridge.observability.metrics import NodeMetrics
-from live_bridge.observability.reasons import NEEDS_PEER, QUOTE, QUOTES, REASONS, look_up
+from live_bridge.observability.reasons import HANDED_OVER, NEEDS_PEER, QUOTE, QUOTES, REASONS, look_up
 from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market.action import TIER_NAMES
@@ -82,6 +82,8 @@ class RequestLog:
                 why |= _verdict(choice.reason, choice.quote)
         if record.is_answered_by_duplicate:
             why["explanation"] += " Its duplicate in a duel answered first."
+        if record.is_handed_over:
+            why["explanation"] += f" {HANDED_OVER}"
         forecast_s = record.own_latency_s
         if isinstance(record.executor, str):
             forecast_s = last.peers.get(record.executor, Candidate()).forecast_latency_s
@@ -104,6 +106,7 @@ class RequestLog:
             "engines": [{"engine": self.engine_name(index), "quote": bid} for index, bid in choice.bids.items()] if choice else [],
             "earlier": [self._explain(decision, None) for decision in record.decisions[:-1]],
             "failures": [one._asdict() | self._place(one.executor) for one in record.failures],
+            "handed_over": record.is_handed_over,
         }
 
     def _place(self, executor: Executor | None) -> dict[str, str | None]:

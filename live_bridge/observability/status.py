@@ -24,6 +24,7 @@ from live_bridge.observability.request_log import RequestLog
 from live_bridge.peers.directory import PeerDirectory
 from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
 from live_bridge.scheduler.events import Verdict
+from live_bridge.scheduler.handover import Handover
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.training_terms import RewardWeights, training_in
@@ -103,12 +104,15 @@ class History:
         """Record the complete answer to an own client's request."""
         self._latencies.append((self._now(), latency_s))
 
-    def decision(self, levels: Sequence[int] | None, failure: str | None, why: dict[str, float]) -> None:
+    def decision(
+        self, levels: Sequence[int] | None, failure: str | None, why: dict[str, float], *, handed_over: bool = False
+    ) -> None:
         """Record a decision.
 
-        levels    of each head, by the policy; None = the paper's rules decided
-        failure   why the policy made no decision, if it should have
-        why       observation features by name
+        levels        of each head, by the policy; None = the paper's rules decided
+        failure       why the policy made no decision, if it should have
+        why           observation features by name
+        handed_over   whether the default provider chose the levels
         """
         by_name = dict.fromkeys(ACTION_NAMES) if levels is None else dict(zip(OPEN_ACTION_NAMES, levels, strict=False))
         self._decisions.append(
@@ -118,6 +122,7 @@ class History:
                 "controller": "paper" if levels is None else "policy",
                 "failure": failure,
                 "why": why,
+                **({"handed_over": True} if handed_over else {}),
             }
         )
 
@@ -237,6 +242,7 @@ class NodeStatus:
         self.alone_reason = ""
         """Why the node will not trade again unless its operator acts, as after its removal from a network."""
         self.policy_watch = PolicyWatch(metrics, history.event)
+        self.handover = Handover(runner, policy_runner, self.policy_watch, metrics, history.event)
         self.forecasts = Forecasts(runner.clock.now)
         self.requests = RequestLog(runner, metrics, self._name_of)
         self._history = history
@@ -356,7 +362,8 @@ class NodeStatus:
     def decided(self, verdict: PolicyDecision) -> None:
         self.actions["paper" if verdict.action is None else "-".join(map(str, verdict.action))] += 1
         seen = self._runner.view.observation(self._runner.clock.now())
-        self._history.decision(verdict.action, verdict.failure, explain_observation(seen))
+        handed_over = self._runner.view.engine(0).follows_standby
+        self._history.decision(verdict.action, verdict.failure, explain_observation(seen), handed_over=handed_over)
 
     def levels(self) -> GaugeValues:
         """Update the ledger's gauges, and return the other values that metrics read at each scrape."""
@@ -419,6 +426,7 @@ class NodeStatus:
             "problems": self.problems.report(),
             "reward": self._reward(),
             **self._fleet(),
+            "handover": self.handover.report(),
         }
 
     def state(self) -> dict[str, Any]:

@@ -5,7 +5,7 @@ import statistics
 from collections.abc import Container, Sequence
 
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.engines import OwnEngine
+from live_bridge.scheduler.engines import POLICY, STANDBY, OwnEngine
 from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
@@ -132,7 +132,9 @@ class Autoscaler:
             return reasons.TEXTS[reason]
         if node.on_demand:
             return "it runs on demand"
-        return "the market has had no demand yet" if self.awaits_demand else "the policy has not released it"
+        if self.awaits_demand:
+            return "the market has had no demand yet"
+        return f"the {STANDBY if engine.follows_standby else POLICY} has not released it"
 
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> None:
         """Put a decision in force. Until it has seen demand, a provider runs its engines, as in the simulator."""
@@ -143,8 +145,13 @@ class Autoscaler:
         if self.awaits_demand or (self.limits.is_provider and now < self._begun_s + FIRST_DEMAND_S):
             actions = [self._warm_up(engine, actions[min(engine.index, len(actions) - 1)]) for engine in self._engines]
         added = [power.START - 1] * (len(self._engines) - len(actions))  # since the policy was asked
+        were_withdrawn = [engine.node.withdrawn for engine in self._engines]
         for fleet in self.fleets or [self.all]:
             decide.follow_policy(fleet, [action[COMMIT] for action in actions] + added, now)
+        for engine, was_withdrawn in zip(self._engines, were_withdrawn, strict=True):
+            engine.has_standby_levels = bool(engine.node.handed_over)
+            if engine.node.withdrawn != was_withdrawn:
+                engine.is_switched_by_standby = engine.has_standby_levels
         for engine, (accept, forward, commit, *price) in zip(self._engines, actions, strict=False):
             engine.node.paper_rules = 0
             protocol.apply_action(engine.world, SELF, accept, forward, decide.level_in_force(engine.node, commit), now, *price)

@@ -35,6 +35,8 @@ TIE_BREAK = 1e-6
 
 POLICY, LEARNED_RESERVE, FORMULA_RESERVE = "policy", "learned reserve", "formula"
 """What decides starts and releases, beside the fixed limits."""
+STANDBY = "default provider"
+"""What stands for POLICY after a handover."""
 
 
 class OwnEngine:
@@ -62,6 +64,8 @@ class OwnEngine:
         self.queue_inside = 0  # requests in a lasting queue inside the engine
         self.unknown_until_s = 0.0  # see DemandUnknown
         self.never_forwards = False  # by the policy's choice, not by that of the warm-up
+        self.has_standby_levels = False  # the default provider took the latest decision
+        self.is_switched_by_standby = False  # it took the latest one that started or released the engine
 
     @property
     def proven_load(self) -> float:
@@ -109,17 +113,25 @@ class OwnEngine:
         rule = LEARNED_RESERVE if node.is_learned else self.reserve_rule
         if node.is_learned and node.keeps_headroom:
             rule += " with capacity.headroom"
+        chooser = STANDBY if self.is_switched_by_standby else POLICY
         if reason == reasons.POLICY_RELEASE and node.target:
-            return f"{POLICY}, allowed by the {rule}"
+            return f"{chooser}, allowed by the {rule}"
         if reason in (reasons.POLICY_START, reasons.POLICY_RELEASE):
-            return POLICY
+            return chooser
         if reason == reasons.RESERVE:
             return "fixed limit: it counts on no peer" if self.counts_on_no_peer else rule
         return "operator" if reason in (reasons.UNCHANGED, reasons.RESUMED) else f"fixed limit: {self.explain()}"
 
+    @property
+    def follows_standby(self) -> bool:
+        """Whether the levels in force are those of the default provider."""
+        return self.has_standby_levels and not self.node.paper_rules
+
     def explain(self) -> str:
         """Tell the operator why it was last started or released."""
         text = reasons.TEXTS[self._reason]
+        if self.is_switched_by_standby and self._reason in (reasons.POLICY_START, reasons.POLICY_RELEASE):
+            text = text.replace(POLICY, STANDBY)
         return "paused" if self.is_paused else text.format(gpu=self.gpu, idle_s=self.idle_s)
 
     def write_flags(self) -> None:

@@ -51,6 +51,7 @@ class Recorder:
         if record is None:
             return
         record.placed_s = now
+        record.is_handed_over = engine.follows_standby
         self._offers_then = request.offered_s, request.excluded_count
         if node.power >= provider.RELEASED or engine.load.is_down:
             record.own_forecast = None

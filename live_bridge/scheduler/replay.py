@@ -105,6 +105,7 @@ def _add_handover(scheduler: Scheduler) -> None:
     scheduler.autoscaler.limits.as_trained = scheduler.autoscaler.limits.formula_inside = False
     for engine in scheduler.engines:
         engine.node.as_trained = engine.node.formula_inside = engine.node.handed_over = engine.node.is_outside = 0
+        engine.has_standby_levels = engine.is_switched_by_standby = False
 
 
 MIGRATIONS = {

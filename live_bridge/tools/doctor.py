@@ -489,7 +489,8 @@ class Doctor:
         if status["actions"] and status["controller"] != deployment.policy.controller:
             raise UserError(f"{version} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
         observed = status.get("policy_inputs", {}).get("warning"), *status.get("quote", {}).get("warnings", ())
-        return f"the node follows {version}{_caveats([*warnings, *observed])}"
+        handover = (status.get("handover") or {}).get("explanation")
+        return f"the node {'has loaded' if handover else 'follows'} {version}{_caveats([handover, *warnings, *observed])}"
 
     async def reserve(self) -> str:
         """Compare the trained reserve on disk with the one that the node runs."""

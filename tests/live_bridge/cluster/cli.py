@@ -34,6 +34,7 @@ def parse_arguments():
     parser.add_argument("--nodes", type=int, choices=range(3, 9), help="default: 3 or 4")
     parser.add_argument("--market", choices=("open", "quotes", "wwwserve"), help="default: wwwserve in every fifth seed, else open")
     parser.add_argument("--policy", choices=POLICIES, help="default: ppo_router in odd seeds of the open market, else the default")
+    parser.add_argument("--as-trained", action="store_true", help="serve ppo_router as trained, with handovers within seconds")
     parser.add_argument("--escrow-sellers", type=int, help="those that take no vouchers (default: one in every third seed)")
     parser.add_argument("--keeper-away", type=float, metavar="MINUTES", help="end with an outage of the keeper, with few requests")
     parser.add_argument("--minutes", type=float, default=1.0, help="virtual time in which faults begin")
@@ -56,10 +57,12 @@ async def collect_garbage():
 async def simulate(kernel, seed, args):
     """Return a summary, and the violations by invariant."""
     collector = asyncio.create_task(collect_garbage())
-    market = args.market or ("wwwserve" if seed % 5 == 4 else "open")
+    market = args.market or ("wwwserve" if seed % 5 == 4 and not args.as_trained else "open")
     escrow_sellers = int(seed % 3 == 0) if args.escrow_sellers is None else args.escrow_sellers
-    policy = args.policy or ("ppo_router" if market == "open" and seed % 2 else "default")
+    policy = args.policy or ("ppo_router" if args.as_trained or (market == "open" and seed % 2) else "default")
     cluster = SimulatedCluster(kernel, seed, args.nodes or 3 + seed // 2 % 2, market, escrow_sellers, policy)
+    if args.as_trained:
+        cluster.serve_as_trained()
     await cluster.start()
     await cluster.run(args.minutes, [FAULTS[name] for name in args.faults], args.rate)
     if args.keeper_away:
@@ -68,6 +71,8 @@ async def simulate(kernel, seed, args):
     takeovers = len(cluster.keepers) - 1
     releases = sum(member.engine.releases for member in cluster.members)
     summary = f"{len(cluster.outages)} outages, {takeovers} takeovers, {releases} releases"
+    if args.as_trained:
+        summary += f", {cluster.log.handovers} handovers, {cluster.log.returns} returns"
     summary += f", {complete} of {len(cluster.requests)} requests complete"
     violations = {check.__name__: [text async for text in check(cluster)] for check in INVARIANTS}
     collector.cancel()

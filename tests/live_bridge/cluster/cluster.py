@@ -12,6 +12,7 @@ from pathlib import Path
 
 from live_bridge.config import load_terms
 from live_bridge.http.client import HttpClient
+from wwwserve.agents.policies import input_drift
 
 from .hooks import record_escrows
 from .members import Member
@@ -33,6 +34,8 @@ POLICIES = {
 }
 RELEASED_BY_POLICY = {"engine.release": "sleep", "engine.cost_per_hour": 2}
 ON_DEMAND = {"engine.release": "sleep", "engine.release_after_idle_s": 3}
+DRIFT_WINDOW_S = 10
+"""In place of five minutes, so that handovers happen among the faults. The users' requests are unlike any training."""
 MEETING_S = 10
 IMPATIENCE_S = 2
 INCIDENT_GAP_S = (15, 45)
@@ -49,7 +52,7 @@ class Outage:
 
 
 class ClusterLog(logging.FileHandler):
-    """Writes all hosts' logs to one file, and collects the exceptions in them."""
+    """Writes all hosts' logs to one file, collects the exceptions in them, and counts handovers."""
 
     STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message"}
 
@@ -57,11 +60,14 @@ class ClusterLog(logging.FileHandler):
         super().__init__("cluster.log")
         self.setFormatter(logging.Formatter("%(levelname)s %(message)s"))
         self.exceptions = []
+        self.handovers = self.returns = 0
         self._kernel = kernel
 
     def format(self, record):
         fields = [f"{key}={value}" for key, value in vars(record).items() if key not in self.STANDARD_FIELDS]
         line = " ".join([f"{self._kernel.now_s:.3f}", self._kernel.current.host.name, super().format(record), *fields])
+        self.handovers += "policy: the default provider" in line
+        self.returns += "policy: the handover has ended" in line
         if record.exc_info:
             self.exceptions.append(line)
         return line
@@ -106,6 +112,11 @@ class SimulatedCluster:
     @property
     def keeper(self):
         return self.keepers[-1]
+
+    def serve_as_trained(self):
+        input_drift._WINDOW_S = DRIFT_WINDOW_S
+        for member in self.members:
+            member.settings["capacity.as_trained"] = True
 
     def _rng(self, purpose):
         return random.Random(f"{purpose} {self._seed}")

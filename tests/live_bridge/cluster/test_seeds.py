@@ -43,6 +43,11 @@ def test_invariants_hold_after_overlapping_faults(options):
     run(f"{COMMAND} {options}")
 
 
+@pytest.mark.long
+def test_invariants_hold_while_policies_hand_over():
+    assert re.search(r" [1-9]\d* handovers", run(f"{COMMAND} --seeds 1 --as-trained"))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(100))
 def test_invariants_hold_after_several_incidents(seed):

@@ -327,6 +327,21 @@ def test_a_decision_is_reported_in_words_with_what_was_seen(browser):
     look(browser, scene, small(decisions=decisions))
 
 
+def test_a_handover_names_who_decides_until_it_ends(browser):
+    handover = {"to": "ppo_y", "engines": ["a"], "explanation": "<b>why</b>", "count": 1, "began_s": 40.0, "ended_s": None}
+    decision = small()["decisions"][0] | {"handed_over": True}
+
+    async def scene(page, feed, _):
+        assert await page.locator(".pill.alarm").all_text_contents() == ["handed over to ppo_y"]
+        assert await page.inner_text("#handover") == "Handed over for 1 min: <b>why</b>."
+        assert (await page.text_content("#decided")).endswith("by the default provider")
+        feed.publish(small(me=small()["me"] | {"handover": handover | {"engines": [], "explanation": None, "ended_s": 90.0}}))
+        await until(page, "!document.querySelector('.pill.alarm')")
+        assert (await page.inner_text("#handover")).startswith("ppo_x decides")
+
+    look(browser, scene, small(decisions=[decision], me=small()["me"] | {"handover": handover}))
+
+
 def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
     failed = {
         "at_s": 99.0,

@@ -76,6 +76,10 @@ async def test_each_check_says_what_to_do(
         PAGES, "/status", {**PAGES["/status"], "policy": "constant:4-0-4", "actions": {"paper": 3}, "controller": "paper"}
     )
     assert "paper's rules replace it" in (await lines_of(settings | {"policy": "constant:4-0-4"}, capsys))["policy"]
+    handed_over = {"controller": "policy", "handover": {"explanation": "the default provider decides"}}
+    monkeypatch.setitem(PAGES, "/status", PAGES["/status"] | handed_over)
+    await doctor.examine(node_settings(None, settings | {"policy": "constant:4-0-4"}))
+    assert "; but the default provider decides" in capsys.readouterr().out
     monkeypatch.setitem(PAGES, "/status", PAGES["/status"] | {"credit_status": "ok", "trade": {"credit_warnings": ["2 days left"]}})
     assert (await lines_of(settings, capsys))["credit"] == "2 days left"
     monkeypatch.delitem(PAGES, "/status")
