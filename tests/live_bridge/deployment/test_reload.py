@@ -36,6 +36,7 @@ CHANGES = {
     "class": (HELD | {"policy": "examples.own_policy:Backlog"}, "provider", "serving"),
     "rule with a quote function": (HELD | {"policy": "pricing_rule+examples.own_quote:quote"}, "provider", "serving"),
     "reserve": ({"policy": "pricing_rule", "capacity": {"reserve": str(SHIPPED), "headroom": 1.5}}, "provider", "serving"),
+    "as trained": ({"policy": "ppo_router", "capacity": {"all_on_s": 300, "as_trained": True}}, "provider", "serving"),
     "miss cost": ({"capacity": {"miss_cost": 0.01, "markup": 0.2}}, "provider", "serving"),
     "miss worth": ({"capacity": {"miss_worth_s": 5}, "decision_interval_s": 0.3}, "fleet", "released"),
     "make or buy": ({"capacity": {"make_or_buy": False}}, "fleet", "released"),
