@@ -9,6 +9,8 @@ from benchmarks.quote.nodes import config_of
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.tools import cluster_config
 from live_bridge.tools.metric_diff import numbers
+from live_bridge.tools.scenario import RequestSpec
+from tests.live_bridge.shifting_traffic import CHAT
 
 
 @pytest.mark.e2e
@@ -34,3 +36,12 @@ def test_delays_and_exact_engines_are_arguments_of_one_harness():
         assert result.wealth.sum() == pytest.approx(4 * episode.initial_wealth) and result.wealth.std() > 0.0
         latencies_s.append(tuple(result.rows["latency_s"]))
     assert latencies_s[0] == latencies_s[1] and len(set(latencies_s)) == 3
+
+
+@pytest.mark.long
+def test_providers_served_as_trained_hand_short_chats_over_to_the_default_under_the_learned_reserve():
+    episode = config_of(["ppo_router"], 3, 800, 0, "--as-trained", "--load=0.5").simulate([])
+    chats = [RequestSpec(*one)._replace(**CHAT) for one in episode.demand]
+    market = VirtualMarket(episode._replace(demand=chats), "ppo_router")
+    assert numbers(market.play(), episode)["slo_attainment"] > 0.95
+    assert {(node.scheduler.node.handed_over, node.scheduler.node.is_learned) for node in market.nodes} == {(1, 1)}
