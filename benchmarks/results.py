@@ -149,6 +149,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     **quote.TABLES,
     "quote_served": quote.served_table,
     "quote_nodes": quote_nodes.table,
+    "as_trained": served.as_trained_tables,
     "scale": scale.table,
     "routing": routing.table,
     "paper_latencies": paper.latencies,
@@ -205,7 +206,7 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
-    "served: simulator/served-default": ("^(?!.*(as trained|always on))", ()),
+    "served: simulator/served-default": ("^(?!.*(formula none|always on))", ()),
     "providers: simulator/served-providers": ("", ("`ppo_provider_v3`",)),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),
@@ -238,7 +239,13 @@ def fill(page: str) -> str:
             text = TABLES[kind](kept(name)) if name else WRITERS[kind]()
         if selection := EXCERPTS.get(f"{kind}: {name}"):
             text = excerpt(text, *selection)
-        if kind not in {*quote.TABLES, "quote_served", "quote_nodes", "verdict"}:  # these compare quotes, and name each
+        if kind not in {
+            *quote.TABLES,
+            "quote_served",
+            "quote_nodes",
+            "verdict",
+            "as_trained",
+        }:  # these compare quotes, and name each
             text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
         mark = match[0].partition("\n")[0]
         return f"{mark}\n{text}\n\n<!-- end -->"

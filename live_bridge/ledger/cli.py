@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge import control
-from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, NodeSettings, is_url, node_settings
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, TRAINED_TERMS_FILE, NodeSettings, is_url, node_settings
 from live_bridge.engine.state_file import STATE_FILE
 from live_bridge.errors import UserError
 from live_bridge.factory import client_for, limits_of, server_certificate
@@ -250,7 +250,7 @@ async def _backup(args: argparse.Namespace) -> int:
             raise UserError(f"{target}: already exists; name a new folder")
     await _update_ledger(file.parent, is_forced=True)
     names = [KEY, "node.key", "members", "invited", "left", releases.FILE, rate.FILE, rate.OWN_FILE]
-    names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE, STATE_FILE]
+    names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE, STATE_FILE, TRAINED_TERMS_FILE]
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
     keys |= {sync_file(source): sync_file(target) for source, target in ledgers.items() if sync_file(source).exists()}
     archived = {one: archive_of(target) / one.name for source, target in ledgers.items() for one in archive_files(source)}

@@ -35,6 +35,9 @@
     - "outputs: * > requests.csv > turned_away: column 27 -> column 25"
     - "outputs: * > requests.csv > max_tokens: column 23 -> column 26"
     - "outputs: * > requests.csv > application: column 24 -> column 27"
+  So is the column eval/sweep_score of metrics.csv:
+    - "outputs: training > metrics.csv > eval/sweep_score: column * -> column *"
+    - "outputs: training > metrics.csv > eval/lead*: column * -> column *"
   A script may choose its own CUDA toolkit, so it starts with DeepGEMM, as in 0.12.0:
     - "outputs: engine > *_command > environment > VLLM_USE_DEEP_GEMM: removed"
   A client may lower its own priority, as in 0.12.0:
