@@ -16,8 +16,10 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.execution.assignment import Failed, Rejected
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS, Attempt
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.outcome import RequestOutcome
+from live_bridge.execution.record import RequestRecord
 from live_bridge.execution.request import (
     ALL_USAGE,
     MOST_TOKENS,
@@ -31,6 +33,7 @@ from live_bridge.execution.request import (
 from live_bridge.execution.retry import RETRY_SAVED as RETRY_SAVED  # noqa: PLC0414
 from live_bridge.execution.retry import RETRY_SHARE as RETRY_SHARE  # noqa: PLC0414
 from live_bridge.execution.retry import RetryBudget as RetryBudget  # noqa: PLC0414
+from live_bridge.execution.retry import best_error
 from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import restore_former_names
@@ -47,6 +50,7 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 
 LOG = logging.getLogger(__name__)
+_UNREAD = RequestInfo(0, 0, stream=False, model="", most=0, tier=0)
 
 
 def _counted_prompt(job: InFlightRequest) -> int:
@@ -119,16 +123,20 @@ class CompletionsHandler:
         """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
         if self.refuse_if_draining(response):
             return
+        facts = None
         try:
-            job = await self._admit(request, user)
+            facts = self._parse(request, user)
+            job = await self._admit(request, facts, user)
         except BadRequestError as error:
             self._metrics.http_error(error.code)
-            self.record_refused(request, error.status, error.code)
+            if facts and error.status in (402, 503):
+                self._errors.record_cause(facts, str(error))
+            self.end_refused(request, user, facts, error.status, error.code)
             send_error(response, error.status, str(error), error.code, [(b"retry-after", b"1")] if error.status == 503 else None)
             return
         runner, bucket = self._runner, user.tokens if user and job.path not in TOKENIZING else None
         if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):
-            self.record_refused(request, 429, "key_tokens")
+            self.end_refused(request, user, job.facts, 429, "key_tokens")
             return
         sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
         job.keep_alive = sink.keep_alive
@@ -141,24 +149,18 @@ class CompletionsHandler:
             if job.duplicate is not None and job.answerer not in {"", job.id}:
                 await asyncio.wait((job.duplicate,))
         finally:
-            self._finish(job, outcome, user, bucket)
+            self._end(self._finish(request, job, outcome, user, bucket))
 
     # -- who can execute it
 
-    async def _admit(self, request: Request, user: ApiKey | None) -> InFlightRequest:
+    async def _admit(self, request: Request, facts: RequestInfo, user: ApiKey | None) -> InFlightRequest:
         """Size a request, and find out whether it needs a peer or must stay.
 
         errors   BadRequestError
         """
-        facts = self._parse(request, user)
         size = self.sizer.expect(request, facts, self._errors.model_name(facts))
         facts = self._with_size(facts, size)
-        try:
-            peers = await self._providers(facts) if facts.model else []
-        except BadRequestError as error:
-            if error.status in (402, 503):
-                self._count_failure(facts, user, str(error))
-            raise
+        peers = await self._providers(facts) if facts.model else []
         is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
         job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
         job.size = size
@@ -255,91 +257,104 @@ class CompletionsHandler:
             if job.facts.stream and isinstance(job.sink, ClientWriter):
                 job.sink.keep_alive_if_silent()
 
-    # -- failures
-
-    def _count_failure(self, facts: RequestInfo, user: ApiKey | None, cause: str) -> None:
-        """Count a request that has failed without reaching the scheduler, and not by its client's fault."""
-        name = self._errors.model_name(facts)
-        self._status.arrived()
-        self._status.ended("failed", 0.0, facts.tier, "", name)
-        self._metrics.request("failed", 0.0, None, 0.0, TIER_NAMES[facts.tier], Usage(user.name if user else "", name, 0, 0, False))
-        self._errors.record_cause(facts, cause)
-
-    def record_refused(self, request: Request, status: int, code: str) -> None:
-        """Keep a record of a request that was not admitted. The error's text may quote the request, and stays out."""
-        reason = code if code in REASONS else f"the node answered with status {status} ({code})"
-        self._status.requests.add_unscheduled(request, reason, "failed" if status in (402, 503) else REJECTED)
-
-    def record_unscheduled(self, request: Request, job: InFlightRequest) -> None:
-        """Keep a record of a request that has gone straight to an own engine."""
-        latency_s = (time.monotonic() - job.attempts[0].started_s) * self._runner.clock.time_scale
-        outcome = "failed" if job.attempt.outcome == FAILED_BEFORE_OUTPUT else job.attempt.outcome
-        record = self._status.requests.add_unscheduled(request, "unscheduled", outcome, latency_s)
-        record.model = self._errors.model_name(job.facts)
-        record.update(job)
-
-    def record_passed(self, facts: RequestInfo, user: ApiKey | None, error: Attempt | None) -> None:
-        """Record how the own engine has answered a request that bypasses the scheduler."""
-        if error is None:
-            self._status.faults.requests.clear(self._errors.model_name(facts))
-        elif not error.is_about_request:
-            self._count_failure(facts, user, f"the engine of this node fails with status {error.status or 502}")
-
     # -- the end
 
-    def _finish(self, job: InFlightRequest, outcome: str, user: ApiKey | None, bucket: TokenBucket | None) -> None:
-        """Release what a request holds, and count it."""
+    def end_refused(self, request: Request, user: ApiKey | None, facts: RequestInfo | None, status: int, code: str) -> None:
+        """End a request that was not admitted. The error's text may quote the request, and stays out."""
+        facts = facts or _UNREAD._replace(tier=self._default_tier)
+        result = "failed" if status in (402, 503) else REJECTED
+        outcome = RequestOutcome(request, result, user.name if user else "", self._errors.model_name(facts), facts.tier)
+        outcome.unscheduled = code if code in REASONS else f"the node answered with status {status} ({code})"
+        outcome.is_counted = result == "failed"
+        self._end(outcome)
+
+    def end_unscheduled(self, request: Request, user: ApiKey | None, job: InFlightRequest) -> None:
+        """End a request that has gone straight to an own engine."""
+        facts, name = job.facts, self._errors.model_name(job.facts)
+        result = "failed" if job.attempt.outcome == FAILED_BEFORE_OUTPUT else job.attempt.outcome
+        latency_s = (time.monotonic() - job.attempts[0].started_s) * self._runner.clock.time_scale
+        outcome = RequestOutcome(request, result, user.name if user else "", name, facts.tier, job, latency_s)
+        outcome.unscheduled = "unscheduled"
+        outcome.is_counted = False
+        if result != CANCELLED and job.path not in TOKENIZING:
+            if not job.attempt.failure:
+                self._status.faults.requests.clear(name)
+            elif not (error := best_error(job.attempts)).is_about_request:
+                self._errors.record_cause(facts, f"the engine of this node fails with status {error.status or 502}")
+                self._count(RequestOutcome(request, "failed", outcome.key, name, facts.tier, unscheduled="unscheduled"))
+        self._end(outcome)
+
+    def _finish(
+        self, request: Request, job: InFlightRequest, result: str, user: ApiKey | None, bucket: TokenBucket | None
+    ) -> RequestOutcome:
+        """Release what a scheduled request holds, and return its outcome."""
         runner, facts = self._runner, job.facts
-        if outcome == CANCELLED and job.duplicate is not None:
+        if result == CANCELLED and job.duplicate is not None:
             job.duplicate.cancel()  # the client may have received part of it
-        elif outcome == CANCELLED and job.attempt.is_complete:  # many clients hang up at the last event
-            outcome = SUCCESS
+        elif result == CANCELLED and job.attempt.is_complete:  # many clients hang up at the last event
+            result = SUCCESS
         latency_s = runner.clock.now() - job.arrived_s
         ttft_s = job.first_s - job.arrived_s if job.first_s else None
         del runner.jobs[job.id]
         self._delegation_client.forget(job.id)
         job.sink = job.keep_alive = None
-        for attempt in job.attempts:
-            if attempt.reason:
-                LOG.info("the execution has failed", extra={"request": job.id, "outcome": outcome, "reason": attempt.reason})
         is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
         runner.dispatch(
             RequestFinished(
                 job.id,
-                outcome == SUCCESS,
+                result == SUCCESS,
                 latency_s,
                 job.tokens,
-                is_slow or outcome in FAILURES,
+                is_slow or result in FAILURES,
                 job.billed_micro,
                 job.prompt_tokens,
                 is_outage=job.attempt.failure is not None,
             )
         )
         if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
-            outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
-        elif job.answerer not in ("", job.id) and outcome != CANCELLED:  # or a part of it
-            outcome = INTERRUPTED
-        self._status.requests.end(job, outcome, latency_s)
-        if outcome == INTERRUPTED:
+            result, latency_s = SUCCESS, job.answered_s - job.arrived_s
+        elif job.answerer not in ("", job.id) and result != CANCELLED:  # or a part of it
+            result = INTERRUPTED
+        if result == INTERRUPTED:
             self._errors.record_cause(
                 facts, f"the answer of {self._errors.name_of(job.executor)} broke off; the log has the details"
             )
-        elif outcome == SUCCESS and job.order:
+        elif result == SUCCESS and job.order:
             self._delegation_client.refusals.learn(job)
         if bucket:
-            bucket.give_back(_unused(job, outcome))
+            bucket.give_back(_unused(job, result))
         if job.refused_fields:
             self._status.fields_refused(job.refused_fields)
-        was_executed = outcome == SUCCESS or job.executions > 0
+        was_executed = result == SUCCESS or job.executions > 0
         if was_executed and not job.executor:
             self._status.kept(self._why_kept(job))
         name = facts.model if job.only_at else self._errors.model_name(facts)
         self._learn_size(job, name)
-        self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
         prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
-        used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
-        slo_s = 0.0 if is_slow else runner.config.slo_s[facts.tier]
-        self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used, stream=facts.stream)
+        key = user.name if user else ""
+        return RequestOutcome(request, result, key, name, facts.tier, job, latency_s, ttft_s, prompt_tokens, is_slow)
+
+    def _end(self, outcome: RequestOutcome) -> RequestRecord:
+        """Report a request that has ended, in whatever way; return its entry in /requests."""
+        record = self._status.requests.close(outcome)
+        if outcome.is_counted:
+            self._count(outcome)
+        for attempt in outcome.job.attempts if outcome.job and not outcome.unscheduled else ():
+            if attempt.reason:
+                details = {"request": record.id, "outcome": outcome.result, "reason": attempt.reason}
+                LOG.info("the execution has failed", extra=details)
+        return record
+
+    def _count(self, outcome: RequestOutcome) -> None:
+        job, result, latency_s, tier = outcome.job, outcome.result, outcome.latency_s, outcome.tier
+        executor = job.executor if job else ""
+        tokens = job.tokens if job else 0
+        if outcome.unscheduled:
+            self._status.arrived()
+        self._status.ended(result, latency_s, tier, executor, outcome.model, tokens, is_slow=outcome.is_slow)
+        used = Usage(outcome.key, outcome.model, outcome.prompt_tokens, tokens, executor not in ("", self._runner.me))
+        slo_s = 0.0 if outcome.is_slow else self._runner.config.slo_s[tier]
+        self._metrics.request(result, latency_s, outcome.ttft_s, slo_s, TIER_NAMES[tier], used, stream=not job or job.facts.stream)
 
     def _learn_size(self, job: InFlightRequest, model: str) -> None:
         if counted := self.sizer.record(job):

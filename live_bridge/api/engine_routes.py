@@ -67,7 +67,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
-        handler.record_refused(request, 429, "key_tokens")
+        handler.end_refused(request, user, facts, 429, "key_tokens")
         return
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     if facts and request.path not in TOKENIZING:
@@ -82,7 +82,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         await AttemptLoop(job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response)).run()
     finally:
         if facts and job.attempts:
-            handler.record_unscheduled(request, job)
+            handler.end_unscheduled(request, user, job)
     error = best_error(job.attempts) if job.attempt.failure else None
     if bucket:
         used = job.prompt_tokens + job.tokens
@@ -96,8 +96,6 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
     elif facts:
         handler.failover.record_success(job, client.engines)
-    if facts and request.path not in TOKENIZING:
-        handler.record_passed(facts, user, error)
 
 
 async def _attempt(client: EngineClient, job: InFlightRequest, request: Request, response: Response) -> Attempt:

@@ -8,6 +8,7 @@ from typing import Any
 
 from live_bridge.execution.attempt import Executor
 from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import MAX_ID_BYTES, NO_QUOTE, Candidate, Decision, RequestRecord
 from live_bridge.execution.request import MOST_TOKENS
 from live_bridge.http.types import Request, header_of
@@ -37,6 +38,18 @@ class RequestLog:
         self._runner.recorder.open[job.id] = RequestRecord(
             job.id, _client_id(request), job.path, job.arrived_s, model, facts.tier, job.expected_prompt, facts.forecast
         )
+
+    def close(self, outcome: RequestOutcome) -> RequestRecord:
+        """Keep the record of a request that has ended, and return it."""
+        job = outcome.job
+        if job and not outcome.unscheduled:
+            self.end(job, outcome.result, outcome.latency_s)
+            return self._ended[-1]
+        record = self.add_unscheduled(outcome.request, outcome.unscheduled, outcome.result, outcome.latency_s)
+        if job:
+            record.model = outcome.model
+            record.update(job)
+        return record
 
     def end(self, job: InFlightRequest, outcome: str, latency_s: float) -> None:
         if record := self._runner.recorder.open.pop(job.id, None):
