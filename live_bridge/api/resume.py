@@ -1,13 +1,12 @@
 """Finishes a streamed answer that has broken off: another provider goes on from the text that the client already has."""
 
 from dataclasses import replace
-from io import StringIO
 
 import orjson
 
 from live_bridge.execution.attempt import INTERRUPTED, REJECTED, Attempt
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import PATHS, estimate_prompt, read_object, whole_number
+from live_bridge.execution.request import PATHS, estimate_prompt, read_object, whole_number, write_object
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers
@@ -29,10 +28,12 @@ class ResumableWriter:
     def __init__(self, sink: ResponseWriter, job: InFlightRequest) -> None:
         self._sink, self._job = sink, job
         self._body, self._facts, self._prompt = job.body, job.facts, PATHS[job.path][0]
-        request = self._request = read_object(job.body)
+        request = read_object(job.body)  # not kept: one emoji makes a parsed text four times as large as its bytes
         self._is_simple = job.facts.stream and request.keys() <= SIMPLE
         self._is_simple = self._is_simple and isinstance(request.get(self._prompt), list if self._prompt == "messages" else str)
-        self._text, self._code = StringIO(), "executor_failed"
+        self._text = bytearray()  # in UTF-8
+        self._characters = 0
+        self._code = "executor_failed"
         self._before = 0  # tokens of earlier executions
         self.began = False
 
@@ -59,11 +60,13 @@ class ResumableWriter:
         try:
             (choice,) = orjson.loads(line[5:])["choices"]
             delta = choice.get("delta", choice)
-            self._text.write(delta.get("text") or delta.get("content") or "")
+            text = delta.get("text") or delta.get("content") or ""
+            self._text += text.encode()
+            self._characters += len(text)
         except (orjson.JSONDecodeError, KeyError, TypeError, ValueError, AttributeError):  # [DONE] is no JSON, either
             return False
         has_more = any(value for name, value in delta.items() if name not in {"index", "text", "content", "role"})
-        return not has_more and not choice.get("finish_reason") and self._text.tell() < MOST_TEXT
+        return not has_more and not choice.get("finish_reason") and self._characters < MOST_TEXT
 
     async def end(self) -> None:
         await self._sink.end()
@@ -80,16 +83,16 @@ class ResumableWriter:
     @property
     def can_resume(self) -> bool:
         has_rest = not self._job.has_limit or self._before + self._job.tokens < self._facts.most
-        return self._is_simple and self._text.tell() > 0 and has_rest and self._code != REJECTED
+        return self._is_simple and self._characters > 0 and has_rest and self._code != REJECTED
 
     def resume(self) -> bool:
         """Turn the request into one for the rest of the answer; return False if that is impossible."""
         if not self.can_resume:
             return False
-        job, text = self._job, self._text.getvalue()
+        job, text = self._job, self._text.decode()
         before = self._before = self._before + job.tokens
         job.attempt = Attempt()  # until the next one begins
-        request = dict(self._request)
+        request = read_object(self._body)
         for name in PATHS[job.path][1]:
             limit = whole_number(request.get(name))
             if limit is not None and limit > 0:  # -1 is no limit for llama.cpp
@@ -99,7 +102,7 @@ class ResumableWriter:
         else:  # as vLLM and SGLang continue a message
             request["messages"] = [*request["messages"], {"role": "assistant", "content": text}]
             request |= {"add_generation_prompt": False, "continue_final_message": True}
-        job.body = orjson.dumps(request)
+        job.body = write_object(request)
         prompt = estimate_prompt(request[self._prompt], job.body)
         job.expected_prompt = max(job.expected_prompt + prompt - job.facts.prompt, 1)
         most = self._facts.most - before if job.has_limit else self._facts.most

@@ -178,6 +178,11 @@ def read_object(body: bytes) -> dict[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
+def write_object(content: dict[str, Any]) -> bytes:
+    """Write JSON in UTF-8, since escapes would triple the size of some texts. Only half a surrogate pair is escaped."""
+    return json.dumps(content, ensure_ascii=False, separators=(",", ":")).encode(errors="backslashreplace")
+
+
 def is_true(value: Any) -> bool:
     """Read a flag as engines do: "true" and 1 are true."""
     return value == 1 or (isinstance(value, str) and value.lower() in {"true", "t", "yes", "y", "on", "1"})
@@ -219,7 +224,7 @@ def with_fields(body: bytes, *fields: bytes) -> bytes:
     if names.isdisjoint(values) and json.detect_encoding(body) == "utf-8":
         return b"".join((memoryview(body)[: body.rindex(b"}")], b",", added, b"}"))
     try:
-        return json.dumps(json.loads(body) | values, separators=(",", ":")).encode()  # orjson loses NaN and long integers
+        return write_object(json.loads(body) | values)  # orjson loses NaN and long integers
     except (ValueError, RecursionError):
         return body
 
