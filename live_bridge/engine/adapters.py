@@ -34,6 +34,11 @@ class EngineLoad(NamedTuple):
     max_num_seqs: int | None = None  # requests that it can run at once
     fails_when_full: bool = False  # it starts requests that its KV cache cannot hold, and then all running ones fail
 
+    @property
+    def blocking(self) -> int:
+        """The waiting requests behind which a new one would have to wait."""
+        return self.waiting
+
 
 class LoadWithPrompts(EngineLoad):
     """The reading of an engine that counts the tokens of prompts."""
@@ -41,6 +46,11 @@ class LoadWithPrompts(EngineLoad):
     prompt_tokens = 0.0  # among `tokens`
     cache_queries: float | None = None  # looked up in the prefix cache
     cache_hits = 0.0
+    bypassed = 0  # waiting requests that a new one would overtake
+
+    @property
+    def blocking(self) -> int:
+        return max(self.waiting - self.bypassed, 0)
 
     def _replace(self, **changes: Any) -> "LoadWithPrompts":
         load = LoadWithPrompts(**self._asdict() | changes)
@@ -122,7 +132,23 @@ class Vllm(Adapter):
         )
         load.cache_queries = page.total("vllm:prefix_cache_queries_total")
         load.cache_hits = sum(page.total(f"vllm:{cache}_cache_hits_total") or 0.0 for cache in ("prefix", "external_prefix"))
+        if load.waiting:
+            load.bypassed = self._bypassed(page, load.waiting)
         return load
+
+    def _bypassed(self, page: MetricsPage, waiting: int) -> int:
+        """Count the requests that wait for something else than capacity.
+
+        The scheduler defers a request that waits for a LoRA slot, its grammar, a KV transfer or more input, and takes the next.
+        Among data-parallel engines, a new request goes to the least loaded, so a queue at the others does not hold it.
+        """
+        deferred = page.by_label("vllm:num_requests_waiting_by_reason", "engine", reason="deferred")
+        running = page.by_label("vllm:num_requests_running", "engine")
+        queues = page.by_label("vllm:num_requests_waiting", "engine")
+        full = [running.get(rank, 0.0) for rank, count in queues.items() if count > deferred.get(rank, 0.0)]
+        if full and any(not count and running.get(rank, 0.0) < min(full) for rank, count in queues.items()):
+            return waiting
+        return round(sum(deferred.values()))
 
     def _kv_blocks(self, page: MetricsPage, url: str) -> int | None:
         by_engine, infos = {}, page.samples(CACHE)
@@ -163,7 +189,8 @@ class Sglang(Adapter):
             tokens=page.total(counter),
         )
         prefills = [one for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill")]
-        load.cache_queries = load.prompt_tokens = sum(one.value for one in prefills)
+        load.prompt_tokens = sum(one.value for one in prefills)
+        load.cache_queries = None if load.tokens is None else load.prompt_tokens
         load.cache_hits = sum(one.value for one in prefills if one.labels["mode"] == "prefill_cache")
         return load
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from copy import copy
 from dataclasses import asdict, replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -39,7 +40,6 @@ from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from live_bridge.observability.forecasts import Comparison
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.training_terms import DEFAULT_RATE
@@ -76,7 +76,7 @@ class EngineManager:
         self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self._tell)
         node.status.handover.engine_names = lambda: {engine.monitor.index: engine.settings.label for engine in self.engines}
         self._told: dict[int, on.EngineConfigured] = {}
-        self._speeds: dict[EngineController, Comparison] = {}
+        self._learners: dict[EngineController, ProfileLearner] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
         self._is_open = False
@@ -189,11 +189,16 @@ class EngineManager:
             engine.start_for_models()
         for engine in added:
             engine.step()
-            learner = ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s)
-            self._speeds[engine] = learner.comparison
+            replicas = partial(self._replica_learners, engine)
+            learner = ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s, replicas)
+            self._learners[engine] = learner
             for work in (engine.run, learner.learn):  # the first runs forever, and is restarted after an error
                 task = asyncio.create_task(every(self._runner, settings.tick_s, work, self._failed))
                 self._exits[engine].push_async_callback(cancel_all, [task])
+
+    def _replica_learners(self, engine: EngineController) -> list[ProfileLearner]:
+        models = engine.monitor.models.keys()
+        return [learner for one, learner in self._learners.items() if one is not engine and models & one.monitor.models.keys()]
 
     def _serving(self) -> None:
         self.describe()
@@ -243,7 +248,7 @@ class EngineManager:
             self._tell(f"engine {engine.settings.label} is added")
         for engine in leaving:
             self.engines.remove(engine)
-            self._speeds.pop(engine, None)
+            self._learners.pop(engine, None)
             self._node.spawn(self._remove(engine))
         self._run(added, fresh)
         await read_models()
@@ -406,7 +411,7 @@ class EngineManager:
             engine.count()
         return {
             "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in self.engines],
-            "forecasts": [row for engine, speed in self._speeds.items() for row in speed.report(engine.settings.label)],
+            "forecasts": [row for engine, one in self._learners.items() for row in one.comparison.report(engine.settings.label)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
             "capacity": view.capacity([*self._providers().values()], self._reserve.fallback),

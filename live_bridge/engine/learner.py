@@ -4,17 +4,35 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import asdict, replace
 from statistics import median_low
+from typing import Any
 
 import numpy as np
 import yaml
 
 from live_bridge.config import NodeSettings, defaults, engine_profile, load_profile
-from live_bridge.engine.cache_hits import CacheHits, cached_part
+from live_bridge.engine.cache_hits import CacheHits
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.speed import COSTS, Floats, Served, Surprise, Timeline, as_rows, fit, since_change
+from live_bridge.engine.speed import (
+    CACHED,
+    COSTS,
+    END,
+    FIRST,
+    OUTPUT,
+    PROMPT,
+    ROUGH,
+    START,
+    WHOLE,
+    Floats,
+    Served,
+    Surprise,
+    Timeline,
+    as_rows,
+    fit,
+    since_change,
+)
 from live_bridge.observability.forecasts import SPEED, Comparison
 from live_bridge.scheduler.events import EngineMeasured
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -31,7 +49,13 @@ SETTLED, SETTLED_S = 200, 10.0
 """From this many requests on, fits are this many seconds apart. These are wall-clock seconds, since a fit costs CPU time."""
 TRIAL_S, _TRIAL_BACKOFF = 60.0, 0.4
 """A slow engine gets a trial once it has idled for this long, and for this share of the time for which it has been slow."""
+RELEASED_TRIAL_S = 600.0
+"""The least pause for a released engine, whose trial may cost a start."""
+RIVAL_TRIAL_S = 30.0
+"""Time for which an engine bids at a speed that only a replica has shown."""
 _SLOW = 1.25
+_PROMISING = -0.25
+"""After an answer with an error below this, the next trial follows at once: a small change takes several answers to show."""
 _SURPRISES = 2048
 _FIXED_ADVICE = "set engine.learn_profile=true, or measure its engine.profile with `live_bridge calibrate`"
 _LEARNED_ADVICE = "check whether its GPU is throttled or shared, or whether clients bypass the node"
@@ -70,9 +94,14 @@ class ProfileLearner:
         runner: SchedulerRunner,
         engines: list[EngineMonitor],
         terms: Callable[[], tuple[float, float]],
+        replicas: Callable[[], Iterable["ProfileLearner"]] = tuple,
     ) -> None:
-        """`terms` returns the engine's present cost per hour, and its measured start time or 0."""
+        """`terms` returns the engine's present cost per hour, and its measured start time or 0.
+
+        replicas   returns the learners of the node's other engines that share a model with this one
+        """
         self._terms = terms
+        self._replicas = replicas
         self._runner, self._engines, self._path = runner, engines, settings.engine_file(FILE)
         self._guess = replace(engine_profile(settings.engine), source=source_of(settings))
         self._learns = learns(settings)
@@ -81,8 +110,10 @@ class ProfileLearner:
         self._surprises: deque[Surprise] = deque(maxlen=_SURPRISES)
         self._fitted_s = self._compared_s = self._changed_s = -math.inf
         self._has_fitted = self._is_on_trial = False
-        # the speed that a slow engine may return to
-        self._healthy = None if settings.engine.profile == defaults()["engine"]["profile"] else self._guess
+        self._tried_s = -math.inf  # when the latest trial at a replica's speed began
+        self._trial_until_s = math.inf
+        self._is_unstated = settings.engine.profile == defaults()["engine"]["profile"]
+        self._healthy = None if self._is_unstated else self._guess  # the speed that a slow engine may return to
         self._slowed_s = runner.clock.now()
         if self._learns and (former := saved(settings)):
             self._guess = replace(self._guess, **{name: getattr(former, name) for name in COSTS})
@@ -121,23 +152,27 @@ class ProfileLearner:
         running: list[Served] = []
         for job, one in engine.executions.items():
             size = round(scale * job.expected_prompt), engine.progress.tokens(job)
-            cached = cached_part(job, size[0])
-            if not cached and not one.start_s <= self._hits.read_s < math.inf:  # neither usage nor metrics have told yet
+            cached, is_assumed = engine.cached_tokens(job, size[0])
+            if (
+                is_assumed and not cached and not one.start_s <= self._hits.read_s < math.inf
+            ):  # neither usage nor metrics have told yet
                 cached = round(engine.hit_share * size[0])
-            served = Served(one.start_s, now, *size, False, engine.first_token_s(job), cached)
+            served = Served(one.start_s, now, *size, False, engine.first_token_s(job), cached, is_assumed)
             running += served.split(job.facts.choices, job.samples)
         rows = as_rows([*engine.served, *running])
         self._hits.attribute(rows)
-        _, end, prompt, _, whole, _, cached = rows.T
+        end, prompt, whole, cached, rough = (rows[:, column] for column in (END, PROMPT, WHOLE, CACHED, ROUGH))
         whole[end > self._hits.read_s] = 0.0  # until the next reading
         latest = np.flatnonzero(whole)[-SETTLED:]
         engine.hit_share = round(float(cached[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
+        if not rough[latest].all():
+            whole[rough > 0.0] = 0.0
         return rows
 
     def _compare(self, rows: Floats, since_s: float) -> list[Surprise]:
         """Record the new answers, which the profile has not been fitted to."""
         timeline = Timeline(rows, since_s)
-        start, end, _, output, _, first, _ = rows.T
+        start, end, output, first = (rows[:, column] for column in (START, END, OUTPUT, FIRST))
         table = np.column_stack([end, start, first, timeline.span, output, *timeline.forecast(self._profile)])
         table = table[timeline.known & (end > self._compared_s)]
         surprises = []
@@ -165,14 +200,39 @@ class ProfileLearner:
         return self._healthy is not None and _usual_s(profile) > _SLOW * _usual_s(self._healthy)
 
     def _offer_trial(self, engine: EngineMonitor, now: float) -> None:
-        """Let a slow engine that gets no work bid at its former speed for one request: only an answer can show a recovery."""
-        if not engine.is_in_service:
+        """Let a slow engine that gets no work bid at a faster speed for one request: only an answer can show a recovery."""
+        if now >= self._trial_until_s:
             self._end_trial()
-        elif self._healthy and not (self._is_on_trial or engine.executions):
-            used_s = engine.served[-1].end_s if engine.served else self._slowed_s
-            if now - used_s >= max(TRIAL_S, _TRIAL_BACKOFF * (used_s - self._slowed_s)) and self._is_slow(self._profile):
-                self._is_on_trial = True
-                self._tell(self._healthy, has_changed=True)
+        if self._is_on_trial or engine.executions or not self._learns:
+            return
+        used_s = engine.served[-1].end_s if engine.served else self._slowed_s
+        is_promising = bool(self._surprises) and self._surprises[-1].error < _PROMISING and used_s > self._tried_s
+        if not (is_promising and engine.is_in_service):
+            used_s = max(used_s, self._tried_s)
+            least_s = TRIAL_S if engine.is_in_service else RELEASED_TRIAL_S
+            if now - used_s < max(least_s, _TRIAL_BACKOFF * (used_s - self._slowed_s)):
+                return
+        if self._healthy and self._is_slow(self._profile):
+            self._begin_trial(self._healthy, math.inf)
+        elif self._is_unstated and engine.is_in_service and (rival := self._faster_replica(now)):  # it may never have been healthy
+            self._tried_s = now
+            winning: dict[str, Any] = {name: getattr(rival, name) / _SLOW for name in COSTS}
+            self._begin_trial(replace(rival, **winning), now + RIVAL_TRIAL_S)
+
+    def _faster_replica(self, now: float) -> EngineProfile | None:
+        """Return the profile of the fastest replica that gets work, if that seems faster than this engine."""
+        profiles = filter(None, (replica.working_profile(now - RIVAL_TRIAL_S) for replica in self._replicas()))
+        fastest = min(profiles, key=_usual_s, default=None)
+        return fastest if fastest and _usual_s(fastest) < _usual_s(self._profile) else None
+
+    def working_profile(self, since_s: float) -> EngineProfile | None:
+        """Return the engine's profile if it has answered since then."""
+        return self._profile if any(one.served and one.served[-1].end_s >= since_s for one in self._engines) else None
+
+    def _begin_trial(self, profile: EngineProfile, until_s: float) -> None:
+        self._is_on_trial = True
+        self._trial_until_s = until_s
+        self._tell(profile, has_changed=True)
 
     def _end_trial(self) -> None:
         if self._is_on_trial:

@@ -34,6 +34,8 @@ class LoadReporter:
         self._waited_s = math.inf  # since when requests wait in the node, and its limits are the same
         self._queue = QueueWatch()
         self._max_num_seqs = 0  # of the profile, while a queue lowers it
+        self._has_priorities = settings.engine.priority_scheduling
+        self._bypassed = 0  # places added for requests that wait in the engine, but take none of its own
 
     def report(self) -> None:
         runner, monitor, index = self._runner, self.monitor, self._index
@@ -48,25 +50,38 @@ class LoadReporter:
             runner.dispatch(MetricsStale(index))
         else:
             most = self._provider.load.profile.max_num_seqs
-            runner.dispatch(EngineLoad(load.running, load.waiting, load.usage or 0.0, index))
+            runner.dispatch(EngineLoad(load.running, load.blocking, load.usage or 0.0, index))
             if load.running > most and not self._queue.places:
                 LOG.info("the engine runs more requests at once than engine.max_num_seqs says", extra={"running": load.running})
         has_alternative = not runner.view.has_one_fixed_engine() or len(runner.view.members()) > 1
-        self._watch_queue(load if has_alternative else None)
+        self._watch_queue(load, has_alternative=has_alternative)
         if self._learns and monitor.alive:
             self._make_room(load)
         self._resize(load and load.kv_blocks)
 
-    def _watch_queue(self, load: adapters.EngineLoad | None) -> None:
+    def _watch_queue(self, load: adapters.EngineLoad | None, *, has_alternative: bool = False) -> None:
         """Plan with the batch at which an engine has proved full, so that further requests go elsewhere, or start capacity."""
-        queue = self._queue
-        before = queue.waiting, queue.places
-        if not queue.places:
-            self._max_num_seqs = self._provider.load.profile.max_num_seqs
-        queue.update(load, holds_requests=self._provider.node.queued > 0, foreseen=self._provider.load.record.waiting)
-        if (queue.waiting, queue.places) != before:
-            places = min(queue.places or self._max_num_seqs, self._max_num_seqs)
-            self._runner.dispatch(EngineQueueing(self._index, queue.waiting, places))
+        queue, provider = self._queue, self._provider
+        before = queue.waiting, queue.places, self._bypassed
+        if not self._lowers_places:
+            self._max_num_seqs = provider.load.profile.max_num_seqs - self._bypassed
+        watched = load if has_alternative else None
+        queue.update(watched, holds_requests=provider.node.queued > 0, foreseen=provider.load.record.waiting)
+        places = min(queue.places, self._max_num_seqs) if self._lowers_places else self._max_num_seqs
+        self._bypassed = self._count_bypassed(load) if load else 0
+        if (queue.waiting, queue.places, self._bypassed) != before:
+            self._runner.dispatch(EngineQueueing(self._index, queue.waiting, places + self._bypassed))
+
+    @property
+    def _lowers_places(self) -> bool:
+        """Under priority scheduling, the engine takes an urgent request before its queue, so the node must not hold it."""
+        return bool(self._queue.places) and not self._has_priorities
+
+    def _count_bypassed(self, load: adapters.EngineLoad) -> int:
+        """In a full engine, vLLM goes on reporting a request as deferred after its grammar is ready, so those add no places."""
+        if load.running >= self._max_num_seqs or (load.usage or 0.0) >= _FULL:
+            return 0
+        return min(load.waiting - load.blocking, _MOST_SEQS if self._has_limit else self._max_num_seqs)
 
     def _make_room(self, load: adapters.EngineLoad | None) -> None:
         """Send the engine more while it reports room for requests that the node holds back, and less when they pile up in it.
@@ -90,7 +105,7 @@ class LoadReporter:
         usage = load.usage or 0.0
         if load.waiting > 1 + load.running // 10 and usage >= _FULL:
             self._room = max(_FULL * self._room, 1.0)
-        elif load.waiting == 0 and load.running > 0 and usage < _FULL and load.read_s >= self._waited_s:
+        elif load.blocking == 0 and load.running > 0 and usage < _FULL and load.read_s >= self._waited_s:
             self._waited_s = now
             if record.running < _FULL * profile.max_num_seqs:
                 estimated = 1.0 if record.waiting else record.blocks_used / profile.kv_blocks

@@ -15,11 +15,14 @@ from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
+from live_bridge.engine.cache_hits import cached_part
 from live_bridge.engine.progress import StreamProgress
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Served
 from live_bridge.errors import UserError
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED
 from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import EMBEDDINGS, READING, ROUTES, TOKENIZING
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, EventCounter, Headers
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -131,6 +134,7 @@ class EngineMonitor:
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
         self.hit_share = 0.0
         """Share of its latest prompts' tokens that were cached."""
+        self._reports_hits = False  # its `usage` has shown one, so a 0 there is no placeholder
         self.on_request: Callable[[], None] = lambda: None
         self.faults: list[EngineFault] = []
         self.progress = StreamProgress()
@@ -263,6 +267,45 @@ class EngineMonitor:
         if job.attempt.role_s and self.adapter.role_follows_prefill:
             return job.attempt.role_s
         return job.first_s if job.is_answered and not job.may_hide_tokens else 0.0
+
+    def cached_tokens(self, job: InFlightRequest, prompt_tokens: int) -> tuple[int, bool]:
+        """Return the cached tokens of a prompt, and whether they are only assumed."""
+        reported = job.attempt.reported_cached
+        if reported or (reported == 0 and self._reports_hits):
+            return reported, False
+        return cached_part(job, prompt_tokens), True
+
+    def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
+        """Remember the time and size of an attempt that has just ended. `start_s` is when it was sent, if not at its beginning."""
+        attempt, facts, now = job.attempt, job.facts, self._clock.now()
+        if attempt.outcome in (REJECTED, FAILED_BEFORE_OUTPUT) or job.path not in ROUTES:
+            return
+        if start_s is None:
+            start_s = now - (time.monotonic() - attempt.started_s) * self._clock.time_scale
+        if attempt.reported_cached:
+            self._reports_hits = True
+        prompt = attempt.prompt_tokens or job.expected_prompt
+        output, is_exact = self._output_tokens(job)
+        is_whole = attempt.is_served or (attempt.outcome == CANCELLED and output > 0)
+        served = Served(
+            start_s, now, prompt, output, is_whole, self.first_token_s(job), *self.cached_tokens(job, prompt), not is_exact
+        )
+        self.served.extend(served.split(facts.choices, job.samples))
+        if attempt.is_served and facts.choices == 1:
+            self.progress.learn(job)
+
+    def _output_tokens(self, job: InFlightRequest) -> tuple[int, bool]:
+        """Return the tokens of an answer, and whether they tell its steps exactly. Reading a prompt takes one step."""
+        attempt = job.attempt
+        if not attempt.is_served:
+            return (self.progress.tokens(job) if job.facts.stream else attempt.tokens), False
+        if attempt.tokens:  # several choices take as long as the longest, which is known only if all have reached the limit
+            return attempt.tokens, job.facts.choices == 1 or (job.has_limit and attempt.tokens >= job.facts.most)
+        if job.path in TOKENIZING or job.facts.needs_store:  # the model does not run, or runs in the background
+            return 0, False
+        if job.path == EMBEDDINGS or job.path in READING or (attempt.prompt_tokens and not attempt.text_tokens):
+            return job.facts.choices, attempt.prompt_tokens > 0
+        return attempt.text_tokens, False
 
     def is_at_work(self) -> bool:
         """Return whether its recent metrics show requests, and tokens for them: it may write a tool call, or think, in silence."""
@@ -426,6 +469,7 @@ class EngineMonitor:
     def gone(self) -> None:
         """Record that no engine is at the address, until a probe finds one."""
         self._is_unknown = self._detects  # another engine may come up there
+        self._reports_hits = False
         if not self._is_gone:
             self._is_gone = True
             self.turned()

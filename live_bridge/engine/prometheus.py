@@ -39,6 +39,15 @@ class MetricsPage:
         """Return the values of a metric, which may be missing, by data-parallel engine."""
         return {_engine(one.labels): _number(one, self._url) for one in sorted(self.samples(name), key=_rank, reverse=True)}
 
+    def by_label(self, name: str, label: str, **selected: str) -> dict[str, float]:
+        """Return the sums of a gauge, which may be missing, by one label. Only samples with the `selected` labels count."""
+        sums: dict[str, float] = {}
+        for sample in self.samples(name):
+            if selected.items() <= sample.labels.items():
+                key = sample.labels.get(label, "")
+                sums[key] = sums.get(key, 0.0) + _number(sample, self._url)
+        return sums
+
     def count(self, *names: str) -> int:
         """Return the sum of a required gauge. `names` are those of several versions, the newest first."""
         return round(sum(self._required(names).values()))

@@ -1,4 +1,4 @@
-"""Notices a lasting queue inside an engine that the node's estimate does not explain."""
+"""Notices a lasting queue for capacity inside an engine that the node's estimate does not explain."""
 
 import math
 
@@ -26,10 +26,10 @@ class QueueWatch:
             self._since_s = math.inf
             return
         brief = 1 + load.running // 10
-        is_queueing = load.running > 0 and load.waiting > (0 if self.waiting else foreseen + brief)
+        is_queueing = load.running > 0 and load.blocking > (0 if self.waiting else foreseen + brief)
         self._since_s = min(self._since_s, load.read_s) if is_queueing else math.inf
-        self.waiting = load.waiting if load.read_s >= self._since_s + LASTING_S else 0
-        has_room = load.waiting == 0 and (holds_requests or load.running >= self.places)
+        self.waiting = load.blocking if load.read_s >= self._since_s + LASTING_S else 0
+        has_room = load.blocking == 0 and (holds_requests or load.running >= self.places)
         if self.waiting:
             self.places = load.running + brief + 1
             self._until_s = load.read_s + REMEMBERED_S

@@ -109,7 +109,8 @@ class ProgressSampler:
                 least_urgent = max(least_urgent, self._priority(job))
         if load is not None:
             sent = [job for job in jobs if executions[job].start_s < load.read_s]
-            started = min(load.running, sum(map(_open_sequences, sent)) - load.waiting)
+            bypassed = load.waiting - load.blocking  # their prompts are in nobody's way
+            started = min(load.running + bypassed, sum(map(_open_sequences, sent)) - load.blocking)
             sent.sort(key=lambda job: (job not in read, self._priority(job)))
             ahead = accumulate(map(_open_sequences, sent), initial=0)
             read.update(job for job, count in zip(sent, ahead, strict=False) if count < started)

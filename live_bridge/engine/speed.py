@@ -41,31 +41,43 @@ STEPS, DELTA = 8, 1e-3
 
 
 class Served(NamedTuple):
-    """A request in the engine. Incomplete answers only count as load on the others."""
+    """A request in the engine. One that is not whole only counts as load on the others."""
 
     start_s: float
     end_s: float
     prompt_tokens: int
     output_tokens: int
-    is_whole: bool  # it got one complete answer
+    is_whole: bool  # its time is that of its tokens
     first_s: float = 0.0  # time of the first token of a stream; 0 = unknown
     cached_tokens: int = 0  # reported or believed to need no prefill
+    is_cache_assumed: bool = False  # `cached_tokens` are those of the turn before, which the engine may have dropped
+    is_rough: bool = False  # its steps are estimated, so it teaches only where no exact answer does
 
     def split(self, choices: int, samples: int) -> list["Served"]:
-        """Return one for each sequence that the engine runs; the `samples` of a prompt share its prefill."""
+        """Return one for each sequence that the engine runs; the `samples` of a prompt share its prefill.
+
+        Only the last prompt has the time of the whole request, so the others count as load.
+        """
         if choices == 1:
             return [self]
         prompt = self.prompt_tokens * samples // choices
-        first = self._replace(prompt_tokens=prompt, output_tokens=self.output_tokens // choices)
-        further = first._replace(cached_tokens=prompt)
-        return [further if index % samples else first for index in range(min(choices, MAX_BATCH))]
+        first = self._replace(prompt_tokens=prompt, output_tokens=self.output_tokens // choices, is_whole=False)
+        further = first._replace(cached_tokens=prompt, is_cache_assumed=False)
+        sequences = [further if index % samples else first for index in range(min(choices, MAX_BATCH))]
+        if self.is_whole and samples <= choices <= MAX_BATCH:
+            sequences[-samples] = first._replace(is_whole=True)
+        return sequences
+
+
+START, END, PROMPT, OUTPUT, WHOLE, FIRST, CACHED, CACHE_ASSUMED, ROUGH = range(len(Served._fields))
+"""The columns of `as_rows`."""
 
 
 def as_rows(served: Sequence[Served] | Floats) -> Floats:
     """Return an array with the columns of Served, in the order of starts."""
     values = served.copy() if isinstance(served, np.ndarray) else np.fromiter(chain.from_iterable(served), np.float64)
     rows = values.reshape(-1, len(Served._fields))
-    rows[:, -1] = np.minimum(rows[:, -1], rows[:, 2])
+    rows[:, CACHED] = np.minimum(rows[:, CACHED], rows[:, PROMPT])
     return rows[np.argsort(rows[:, 0], kind="stable")]
 
 
@@ -74,7 +86,7 @@ class Timeline:
 
     def __init__(self, rows: Floats, since_s: float) -> None:
         self._rows = rows
-        start, end, prompt, output, whole, first, cached = rows.T
+        start, end, prompt, output, whole, first, cached, _, _ = rows.T
         known = self.known = (whole > 0.0) & (output > 0.0) & (start >= since_s)
         span = self.span = np.maximum(end - start, 1e-4)
         self.is_cached = cached > CACHED_SHARE * prompt
@@ -88,7 +100,7 @@ class Timeline:
 
     def forecast(self, p: EngineProfile) -> tuple[Floats, Floats]:
         """Return each request's seconds to its first and to its last token, by a profile."""
-        start, _, prompt, output, _, _, cached = self._rows.T
+        start, prompt, output, cached = (self._rows[:, column] for column in (START, PROMPT, OUTPUT, CACHED))
         reading = (prompt - cached) * (p.token_s + 0.5 * p.prefill_attention_s * (prompt + cached)) + p.prefill_fixed_s
         reading = np.hypot(reading, p.weight_read_s) - p.weight_read_s  # beyond a plain iteration; a smooth max keeps the gradient
         total = np.cumsum(reading)
@@ -133,7 +145,7 @@ def fit(guess: EngineProfile, served: Sequence[Served] | Floats, since_s: float 
     known, streamed = timeline.known, timeline.streamed
     if not known.any():
         return None
-    start, _, _, _, _, first, _ = rows.T
+    start, first = rows[:, START], rows[:, FIRST]
     measured = np.concatenate([timeline.span[known], (first - start)[streamed]])
     is_cached = np.concatenate([timeline.is_cached[known], timeline.is_cached[streamed]])
     costs = {name: getattr(guess, name) for name in COSTS}

@@ -21,6 +21,7 @@ from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import AskQuotes, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
 from live_bridge.token_bucket import TokenBucket
 from live_bridge.trade.asks import Ask, read_ask
+from wwwserve.market.autoscaler.placement import EXPERIENCE_S
 from wwwserve.market.quotes import CANNOT_QUOTE
 
 QUOTE = "/peer/v1/quotes"
@@ -31,8 +32,8 @@ _AT_ONCE = 32
 _LEAST_WAIT_S = 0.25
 """Wall-clock seconds that a peer has for its quote on an accelerated clock."""
 _OPTIMISM = 0.9
-"""Discount of an idle engine whose speed is the default guess. It shrinks with the square root of the requests measured: an engine
-that is believed too slow would get no work, and never correct that."""
+"""Discount of an idle engine whose speed is the default guess. It shrinks with the square root of the requests measured, which
+fade while it idles: an engine that is believed too slow would get no work, and never correct that."""
 _ASK_AGAIN_S = 60.0
 """Wall-clock seconds until a peer that cannot quote is asked again."""
 
@@ -150,7 +151,10 @@ class QuoteExchange:
     def _discount(self) -> float:
         if not self._guesses or self._node.runner.view.open_requests():
             return 0.0
-        return _OPTIMISM / math.sqrt(1 + sum(len(engine.served) for engine in self._engines))
+        now = self._node.runner.clock.now()
+        measured = [engine.served for engine in self._engines if engine.served]
+        evidence = sum(len(served) * math.exp((served[-1].end_s - now) / EXPERIENCE_S) for served in measured)
+        return _OPTIMISM / math.sqrt(1 + evidence)
 
 
 def _read(status: int, answer: object) -> tuple[str, float | None]:
