@@ -1,6 +1,6 @@
 """Plays an episode on real nodes with fake engines, all in one process and in virtual time. Linux only.
 
-`play` starts that process, whose clocks are replaced for good. Messages cross the loopback interface and take no virtual time.
+`play` starts that process, whose clocks are replaced for good. HTTP messages pass through memory and take no virtual time.
 """
 # mypy: disable-error-code="assignment, method-assign, misc"
 
@@ -9,24 +9,27 @@ import gc
 import hashlib
 import os
 import pickle
-import resource
+import sqlite3
 import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial, partialmethod
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks import virtual_patches
-from benchmarks.virtual_loop import ThreadlessLoop
+from benchmarks.virtual_pipes import PipeLoop
 
 if TYPE_CHECKING:
     from live_bridge.tools.cluster_config import ClusterConfig
     from live_bridge.tools.local_cluster import NodeProcess
     from live_bridge.tools.replay import Nodes
     from live_bridge.tools.scenario import Episode, RunResult
+
+TOKENS_PER_EVENT = 128
+"""Of a stream. The first and the last token keep their times."""
 
 
 class Run(NamedTuple):
@@ -44,7 +47,7 @@ def play(config: "ClusterConfig", episode: "Episode", policy: str, *, streams: b
         return Run(*pickle.loads(file.read_bytes()))  # noqa: S301 - written by the child
 
 
-class _Loop(ThreadlessLoop):
+class _Loop(PipeLoop):
     def lag(self) -> float:
         return 0.001  # as with epoll
 
@@ -53,19 +56,29 @@ class _Loop(ThreadlessLoop):
         return self.now_s
 
 
-def _patch(loop: _Loop, *, keeps_event_logs: bool = False) -> None:
+def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int = 16) -> None:
     """Replace clocks and threads before live_bridge binds them, and save work that decides nothing."""
     virtual_patches.patch(loop.read_clock, lambda: 1.8e9 + loop.read_clock())
 
-    from live_bridge import identity
+    from live_bridge import identity, node
     from live_bridge.engine.fake import server
+    from live_bridge.ledger import sqlite
     from live_bridge.observability.status import NodeStatus
     from live_bridge.scheduler.event_log import EventLog
-    from live_bridge.tools import load_generator
+    from live_bridge.tools import load_generator, replay
 
-    load_generator.PROBE_S = 1.0
-    server.FakeEngineServer.__init__ = partialmethod(server.FakeEngineServer.__init__, stream_interval=16)
+    connect = sqlite._connect  # noqa: SLF001
+
+    def connect_without_sync(path: Path, cleanup: ExitStack) -> sqlite3.Connection:
+        db = connect(path, cleanup)
+        db.execute("PRAGMA synchronous = OFF")
+        return db
+
+    sqlite._connect = connect_without_sync  # noqa: SLF001
+    load_generator.PROBE_S = node.PAGE_S = 60.0
+    server.FakeEngineServer.__init__ = partialmethod(server.FakeEngineServer.__init__, stream_interval=tokens_per_event)
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
+    replay._audit = lambda *_: asyncio.sleep(0)  # noqa: SLF001 - it follows the episode, and nobody reads it
     if not keeps_event_logs:
         EventLog.write = lambda *_: None
     vars(identity).update(  # nobody forges a signature here
@@ -113,8 +126,7 @@ async def _play(
 if __name__ == "__main__":
     file = Path(sys.argv[1])
     loop = _Loop()
-    _patch(loop)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    _patch(loop, tokens_per_event=TOKENS_PER_EVENT)
     config, episode, policy, *streams = pickle.loads(file.read_bytes())  # noqa: S301 - written by `play`
     run = loop.run_until_complete(_play(config, episode, policy, file.parent, ordinary=True, streams=any(streams)))
     file.write_bytes(pickle.dumps(tuple(run)))

@@ -53,6 +53,7 @@ class Submission:
         self.left = len(self.jobs)  # unfinished sequences
         self.watched = watched
         self.turn: Turn | None = None
+        self.interval = 1  # tokens between two reports after the first
         self._changed = asyncio.Event()
 
     def tell(self) -> None:
@@ -235,8 +236,10 @@ class FakeEngine:
                 soon = soon or visible == 0
             if visible > job.visible and (is_due or job.visible == 0):
                 self.totals.generated += visible - job.visible
+                interval = job.ticket.interval
+                if (visible - 1) // interval > (job.visible - 1) // interval:
+                    job.ticket.tell()
                 job.visible = visible
-                job.ticket.tell()
         if record.running == 0:
             return math.inf
         end_s = record.clock_s

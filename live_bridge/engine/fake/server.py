@@ -187,6 +187,8 @@ class FakeEngineServer:
         await self._awake.wait()
         turn = self._conversations.turn_of(request.body, asked.prompts[0])
         ticket = self.engine.submit(sizes, watched=asked.stream or fails_at < math.inf, turn=turn)
+        if fails_at == math.inf:  # a failure may come behind any token
+            ticket.interval = self._interval
         usage = usage_of(sum(asked.prompts), sum(size.output for size in sizes))
         try:
             if asked.stream:

@@ -163,6 +163,21 @@ def test_a_request_that_is_not_watched_wakes_nobody_before_its_end() -> None:
     assert len(told) == 1
 
 
+def test_a_stream_with_an_interval_is_told_less_often_and_its_first_and_last_token_keep_their_times() -> None:
+    async def scenario() -> list[float]:
+        clock = Clock(1.0, asyncio.get_running_loop().time)
+        ticket = FakeEngine(load_profile("a100_qwen3_8b"), clock).submit([Size(100, 20, 20)], watched=True)
+        ticket.interval = 8
+        told_s = []
+        while ticket.left:
+            await ticket.change()
+            told_s.append(clock.now())
+        return told_s
+
+    each_s, _ = alone(20, watched=True)
+    assert run(scenario()) == pytest.approx([each_s[token] for token in (0, 8, 16, 19)], abs=TICK_S)
+
+
 def test_the_choices_of_one_request_run_side_by_side() -> None:
     async def scenario() -> None:
         clock = Clock(1.0, asyncio.get_running_loop().time)
