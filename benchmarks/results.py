@@ -166,6 +166,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,
     "clients": clients.table,
+    "streams": clients.streams_table,
     "sizes": sizes.table,
     "reserve_live": reserve.live_table,
     "outage": outage.tables,
