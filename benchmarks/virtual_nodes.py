@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from live_bridge.tools.replay import Nodes
     from live_bridge.tools.scenario import Episode, RunResult
 
-TOKENS_PER_EVENT = 128
-"""Of a stream. The first and the last token keep their times."""
+TOKENS_PER_EVENT, EVENT_DELAY_S = 64, 0.25
+"""An event of a stream comes up to this late, except for the first and the last. Larger values hide progress from the nodes."""
 
 
 class Run(NamedTuple):
@@ -56,12 +56,12 @@ class _Loop(PipeLoop):
         return self.now_s
 
 
-def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int = 16) -> None:
+def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int = 16, event_delay_s: float = 1.0) -> None:
     """Replace clocks and threads before live_bridge binds them, and save work that decides nothing."""
     virtual_patches.patch(loop.read_clock, lambda: 1.8e9 + loop.read_clock())
 
     from live_bridge import identity, node
-    from live_bridge.engine.fake import server
+    from live_bridge.engine.fake import engine, server
     from live_bridge.ledger import sqlite
     from live_bridge.observability.status import NodeStatus
     from live_bridge.scheduler.event_log import EventLog
@@ -76,6 +76,7 @@ def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int
 
     sqlite._connect = connect_without_sync  # noqa: SLF001
     load_generator.PROBE_S = node.PAGE_S = 60.0
+    engine.GAP_S = event_delay_s
     server.FakeEngineServer.__init__ = partialmethod(server.FakeEngineServer.__init__, stream_interval=tokens_per_event)
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
     replay._audit = lambda *_: asyncio.sleep(0)  # noqa: SLF001 - it follows the episode, and nobody reads it
@@ -126,7 +127,7 @@ async def _play(
 if __name__ == "__main__":
     file = Path(sys.argv[1])
     loop = _Loop()
-    _patch(loop, tokens_per_event=TOKENS_PER_EVENT)
+    _patch(loop, tokens_per_event=TOKENS_PER_EVENT, event_delay_s=EVENT_DELAY_S)
     config, episode, policy, *streams = pickle.loads(file.read_bytes())  # noqa: S301 - written by `play`
     run = loop.run_until_complete(_play(config, episode, policy, file.parent, ordinary=True, streams=any(streams)))
     file.write_bytes(pickle.dumps(tuple(run)))
