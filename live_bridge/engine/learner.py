@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 import yaml
+from numpy.typing import NDArray
 
 from live_bridge.config import NodeSettings, defaults, engine_profile, load_profile
 from live_bridge.engine.cache_hits import CacheHits
@@ -56,7 +57,9 @@ RIVAL_TRIAL_S = 30.0
 _SLOW = 1.25
 _PROMISING = -0.25
 """After an answer with an error below this, the next trial follows at once: a small change takes several answers to show."""
-_SURPRISES = 2048
+_SURPRISES = _DEFERRALS = 2048
+_BRIEF_S = 1.0
+"""A request that has its first token within this time has not been deferred for long."""
 _FIXED_ADVICE = "set engine.learn_profile=true, or measure its engine.profile with `live_bridge calibrate`"
 _LEARNED_ADVICE = "check whether its GPU is throttled or shared, or whether clients bypass the node"
 
@@ -107,6 +110,7 @@ class ProfileLearner:
         self._learns = learns(settings)
         self.comparison = Comparison(SPEED, _LEARNED_ADVICE if self._learns else _FIXED_ADVICE)
         self._hits = CacheHits()
+        self._deferrals: deque[float] = deque(maxlen=_DEFERRALS)  # when requests waited for something else than capacity
         self._surprises: deque[Surprise] = deque(maxlen=_SURPRISES)
         self._fitted_s = self._compared_s = self._changed_s = -math.inf
         self._has_fitted = self._is_on_trial = False
@@ -126,7 +130,10 @@ class ProfileLearner:
         """Compare the requests that have ended since the last time with their forecast, and fit the profile again."""
         engine = max(self._engines, key=lambda one: one.served[-1].end_s if one.served else -math.inf)
         ended, now = engine.served, self._runner.clock.now()
-        self._hits.read(engine.load())
+        load = engine.load()
+        self._hits.read(load)
+        if load and load.waiting > load.blocking:
+            self._deferrals.append(load.read_s)
         if not ended or ended[-1].end_s <= self._compared_s:
             self._offer_trial(engine, now)
             return
@@ -165,9 +172,16 @@ class ProfileLearner:
         whole[end > self._hits.read_s] = 0.0  # until the next reading
         latest = np.flatnonzero(whole)[-SETTLED:]
         engine.hit_share = round(float(cached[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
+        rough[self._may_have_been_deferred(rows)] = 1.0
         if not rough[latest].all():
             whole[rough > 0.0] = 0.0
         return rows
+
+    def _may_have_been_deferred(self, rows: Floats) -> NDArray[np.bool_]:
+        """Mark the requests that had no token yet while the engine deferred some: a wait for a LoRA slot is no slow step."""
+        start, end, first = rows[:, START], rows[:, END], rows[:, FIRST]
+        times = np.array(self._deferrals)
+        return np.asarray(np.searchsorted(times, np.where(first > start, first, end)) > np.searchsorted(times, start + _BRIEF_S))
 
     def _compare(self, rows: Floats, since_s: float) -> list[Surprise]:
         """Record the new answers, which the profile has not been fitted to."""

@@ -111,7 +111,7 @@ class LoadReporter:
                 estimated = 1.0 if record.waiting else record.blocks_used / profile.kv_blocks
                 if estimated > usage + _USAGE_ERROR:  # otherwise the estimate is right, and requests wait for another reason
                     self._room = min(self._room * estimated / max(usage, _USAGE_ERROR), _MOST_ROOM)
-            elif load.running >= _FULL * profile.max_num_seqs and may_grow:
+            elif load.running >= _FULL * profile.max_num_seqs and may_grow and not load.waiting:
                 self._runner.dispatch(EngineMeasured({"max_num_seqs": 2 * profile.max_num_seqs}, self._index))
 
     def _resize(self, kv_blocks: int | None) -> None:

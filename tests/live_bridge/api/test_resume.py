@@ -1,6 +1,7 @@
 """A stream that breaks off is finished by another provider from the text that the client has, where the request allows it."""
 
 import json
+import tracemalloc
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +56,26 @@ async def test_a_chat_is_continued_as_a_message_that_has_begun() -> None:
 async def test_what_cannot_be_continued_is_ended_as_incomplete(asked: dict[str, Any], pieces: list[bytes]) -> None:
     writer, sink = await broken(job_of(**asked), *pieces)
     assert sink.text == b"".join(pieces) and not writer.resume()
+
+
+async def test_an_emoji_does_not_multiply_the_memory_of_a_prompt_or_an_answer() -> None:
+    text = "x" * 200_000 + "🙂"
+    job, piece = job_of(prompt=text), event(text=text)
+    tracemalloc.start()
+    try:
+        writer, sink = await broken(job, piece)
+        sink.text = b""
+        held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert held < 2 * len(text)
+    assert writer.resume() and json.loads(job.body)["prompt"] == 2 * text
+
+
+async def test_a_prompt_with_half_a_surrogate_pair_is_continued_without_other_escapes() -> None:
+    job = job_of(prompt="\ud83d 🙂")
+    writer, _ = await broken(job, event(text="ж"))
+    assert writer.resume() and '"\\ud83d 🙂ж"'.encode() in job.body
 
 
 async def test_long_answers_are_passed_on_and_not_held() -> None:

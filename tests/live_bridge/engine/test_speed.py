@@ -11,8 +11,11 @@ import pytest
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, node_settings
 from live_bridge.engine.adapters import ADAPTERS
-from live_bridge.engine.learner import FILE, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
+from live_bridge.engine.learner import FILE, RELEASED_TRIAL_S, RIVAL_TRIAL_S, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.speed import Served, fit
+from live_bridge.execution.attempt import CANCELLED, SUCCESS, Attempt
+from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.schedulers import runner_of, scheduler
 from wwwserve.market import engine_model
 from wwwserve.market.jit import record_class
@@ -116,18 +119,20 @@ class Followed:
 
     TRUE = load_profile("a100_qwen3_8b")
 
-    def __init__(self, folder: Path, **engine: object) -> None:
+    def __init__(self, folder: Path, replicas=tuple, **engine: object) -> None:
         self.now_s, self.queries, self.hits, self.believed = 0.0, 0, 0, self.TRUE
+        self.deferred = 0
         self.engine = Mock(index=0, served=deque(), executions={}, load=self._load)
         settings = node_settings(None, {"data_dir": str(folder), "engine": {"profile": "a100_qwen3_8b", **engine}})
         runner = Mock(clock=Clock(1.0, lambda: self.now_s), dispatch=self._believe)
-        self.learner = ProfileLearner(settings, runner, [self.engine], lambda: (1.0, 0.0))
+        self.learner = ProfileLearner(settings, runner, [self.engine], lambda: (1.0, 0.0), replicas)
 
     def _believe(self, event) -> None:
         self.believed = replace(self.believed, **event.values)
 
     def _load(self):
-        page = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc 0\n"
+        page = f"vllm:num_requests_running 0\nvllm:num_requests_waiting {self.deferred}\nvllm:kv_cache_usage_perc 0\n"
+        page += f'vllm:num_requests_waiting_by_reason{{reason="deferred"}} {self.deferred}\n'
         page += f"vllm:prefix_cache_queries_total {self.queries}\nvllm:prefix_cache_hits_total {self.hits}\n"
         return ADAPTERS["vllm"].load(page, "", self.now_s)
 
@@ -139,19 +144,22 @@ class Followed:
         self.now_s += span_s
         await self.learner.learn()
 
-    async def answer(self, slowdowns, *, streamed=True, cached=0, told_by=()) -> None:
+    async def answer(self, slowdowns, *, streamed=True, cached=0, told_by=(), dropped=0, is_rough=False) -> None:
         true = self.TRUE
-        step_s = engine_model.decode_s(true, 1, cached + 600)
-        first_s = true.http_overhead_s + engine_model.prefill_s(true, cached, 500) + step_s
+        prompt = cached + dropped + 500
+        step_s = engine_model.decode_s(true, 1, prompt + 100)
+        first_s = true.http_overhead_s + engine_model.prefill_s(true, cached, prompt - cached) + step_s
         await self.idle(0.0)
         for slowdown in slowdowns:
             self.engine.on_request()
             start_s = self.now_s + 0.5
             self.now_s = start_s + slowdown * (first_s + 199 * step_s)
-            self.queries += cached + 500
+            self.queries += prompt
             self.hits += cached * ("metrics" in told_by)
-            details = streamed * (start_s + slowdown * first_s), cached * ("usage" in told_by)
-            self.engine.served.append(Served(start_s, self.now_s, cached + 500, 200, True, *details))
+            is_assumed = "conversation" in told_by
+            hits = cached + dropped if is_assumed else cached * ("usage" in told_by)
+            details = streamed * (start_s + slowdown * first_s), hits, is_assumed, is_rough
+            self.engine.served.append(Served(start_s, self.now_s, prompt, 200, True, *details))
             await self.idle(0.5)
 
 
@@ -192,7 +200,7 @@ async def test_a_slow_engine_gets_ever_rarer_trials_and_one_answer_shows_its_rec
     assert node.slowdown == pytest.approx(1.0, rel=0.1)
 
 
-@pytest.mark.parametrize("told_by", [["usage"], ["metrics"], ["usage", "metrics"]])
+@pytest.mark.parametrize("told_by", [["usage"], ["metrics"], ["usage", "metrics"], ["conversation", "metrics"]])
 @pytest.mark.parametrize("streamed", [False, True])
 async def test_a_cached_system_prompt_teaches_the_speed_but_no_cheap_prefill(tmp_path, told_by, streamed):
     node = Followed(tmp_path)
@@ -209,3 +217,108 @@ async def test_a_wrong_speed_lasts_only_with_a_fixed_profile(tmp_path, learns):
     (row,) = node.learner.comparison.report("gpu")
     assert row["measured"] / row["forecast"] == pytest.approx(1.0 if learns else 3.0, rel=0.05)
     assert (row["warning"] is None) == (tmp_path / FILE).exists() == (node.believed != node.TRUE) == learns
+
+
+@pytest.mark.parametrize("cached", [0, 2000])
+@pytest.mark.parametrize("streamed", [False, True])
+async def test_earlier_turns_count_as_cached_only_as_far_as_the_metrics_confirm_it(tmp_path, cached, streamed):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 10, streamed=streamed, cached=cached, dropped=12_000, told_by=["conversation", "metrics"])
+    assert node.believed.weight_read_s == pytest.approx(node.TRUE.weight_read_s, rel=0.1)
+    assert node.engine.hit_share == pytest.approx(cached / (cached + 12_500), abs=0.001)
+
+
+async def test_rough_answers_teach_only_where_no_exact_ones_do(tmp_path):
+    node = Followed(tmp_path)
+    await node.answer([2.0] * 10, is_rough=True)
+    assert node.slowdown == pytest.approx(2.0, rel=0.1)
+    await node.answer([1.0] * 3)
+    await node.answer([2.0] * 10, is_rough=True)
+    assert node.slowdown == pytest.approx(1.0, rel=0.1)
+
+
+async def test_a_wait_for_a_lora_slot_does_not_make_an_engine_slow(tmp_path):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 3)
+    for _ in range(10):
+        start_s = node.now_s
+        node.deferred = 1
+        await node.idle(20.0)
+        node.deferred = 0
+        node.now_s += alone_s(node.TRUE)
+        node.engine.served.append(Served(start_s, node.now_s, 1000, 200, True))
+        await node.idle(0.5)
+    assert node.slowdown == pytest.approx(1.0, rel=0.1)
+
+
+async def test_an_engine_that_was_never_healthy_bids_briefly_at_the_speed_of_a_busy_replica(tmp_path):
+    replica = Mock(working_profile=lambda _: None)
+    node = Followed(tmp_path, lambda: [replica], profile=node_settings(None, {}).engine.profile)
+    await node.answer([3.0] * 10)
+    await node.idle(TRIAL_S)
+    assert node.slowdown == pytest.approx(3.0, rel=0.1)
+    replica.working_profile = lambda _: node.TRUE
+    await node.idle(1.0)
+    assert node.slowdown < 1.0
+    await node.idle(RIVAL_TRIAL_S)
+    assert node.slowdown == pytest.approx(3.0, rel=0.1)
+    await node.idle(TRIAL_S)
+    assert node.slowdown < 1.0
+    await node.answer([0.5])
+    assert node.slowdown == pytest.approx(0.5, rel=0.1)
+
+
+async def test_a_promising_trial_is_followed_by_the_next_at_once(tmp_path):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 10 + [2.0] * 20)
+    await node.idle(TRIAL_S)
+    await node.answer([1.4])
+    assert node.slowdown > 1.5
+    await node.idle(1.0)
+    assert node.slowdown == pytest.approx(1.0, rel=0.1)
+
+
+async def test_the_slowness_of_a_released_engine_expires(tmp_path):
+    node = Followed(tmp_path)
+    await node.answer([1.0] * 10 + [4.0] * 10)
+    node.engine.is_in_service = False
+    await node.idle(TRIAL_S)
+    assert node.slowdown == pytest.approx(4.0, rel=0.1)
+    await node.idle(RELEASED_TRIAL_S)
+    assert node.slowdown == pytest.approx(1.0, rel=0.1)
+
+
+def new_monitor():
+    return EngineMonitor(None, "http://engine", "vllm", Clock(), 1.0, 5.0, [], lambda _: None)
+
+
+@pytest.mark.parametrize(
+    ("path", "fields", "attempt", "expected"),
+    [
+        ("/v1/embeddings", {}, {"prompt_tokens": 50}, [(1, False)]),
+        ("/v1/rerank", {}, {"prompt_tokens": 50, "text_tokens": 40}, [(1, False)]),
+        ("/v1/completions", {"n": 3}, {"tokens": 27}, [(9, False)]),
+        ("/v1/completions", {"prompt": ["a", "b"]}, {"tokens": 10}, [(5, True)]),
+        ("/v1/completions", {}, {"text_tokens": 7}, [(7, True)]),
+        ("/v1/completions", {"stream": True}, {"outcome": CANCELLED, "tokens": 9, "is_complete": True}, [(9, False)]),
+        ("/v1/completions", {"stream": True}, {"outcome": CANCELLED, "tokens": 4}, [(4, True)]),
+        ("/v1/completions", {}, {"outcome": CANCELLED}, []),
+        ("/v1/responses", {"background": True}, {"prompt_tokens": 50}, []),
+        ("/tokenize", {}, {"prompt_tokens": 50}, []),
+    ],
+)
+def test_every_request_that_runs_the_model_teaches_its_speed_once(path, fields, attempt, expected):
+    monitor, job = new_monitor(), job_of(path, **{"stream": False} | fields)
+    job.attempt = Attempt(**{"outcome": SUCCESS} | attempt)
+    monitor.record_speed(job, 0.0)
+    assert [(one.output_tokens, one.is_rough) for one in monitor.served if one.is_whole and one.output_tokens] == expected
+
+
+def test_zero_cached_tokens_are_believed_once_the_engine_has_reported_a_hit():
+    monitor, job = new_monitor(), job_of()
+    job.expected_prompt, job.cached_tokens = 1000, 800
+    for reported in (0, 500, 0, None):
+        job.attempt = Attempt(outcome=SUCCESS, tokens=9, reported_cached=reported)
+        monitor.record_speed(job, 0.0)
+    cached = [(one.cached_tokens, one.is_cache_assumed) for one in monitor.served]
+    assert cached == [(800, True), (500, False), (0, False), (800, True)]
