@@ -11,7 +11,7 @@ class _Selector(selectors.DefaultSelector):
     loop: "VirtualLoop"
 
     def select(self, timeout: float | None = None) -> list[Any]:
-        events = super().select(0) if self.loop.has_sockets else []
+        events = super().select(0) if self.loop.has_sockets or timeout != 0 else []
         if not events and timeout is None:
             raise AssertionError("the loop waits for something that will never come")
         if not events and timeout:
@@ -22,7 +22,7 @@ class _Selector(selectors.DefaultSelector):
 class VirtualLoop(asyncio.SelectorEventLoop):
     """Time begins at 100 s; each timer fires up to `late_s` late."""
 
-    has_sockets = True  # otherwise it never polls
+    has_sockets = True  # otherwise it polls only for signals, before time passes
 
     def __init__(self, late_s: float = 0.0, seed: int = 0) -> None:
         self.now_s = 100.0

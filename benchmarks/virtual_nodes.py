@@ -9,6 +9,7 @@ import gc
 import hashlib
 import os
 import pickle
+import signal
 import sqlite3
 import sys
 import tempfile
@@ -119,6 +120,8 @@ async def _play(
     from live_bridge.tools.replay import members_of, replay
 
     async with in_virtual_time(members_of(config, episode, policy, folder)) as nodes:
+        for number in (signal.SIGINT, signal.SIGTERM):  # end the episode at once, and not only one of its nodes
+            signal.signal(number, signal.SIG_DFL)
         began_s = time.process_time()
         live = await replay(nodes, episode if ordinary else episode.without_clients(), streams=streams)
     return Run(live.result, time.process_time() - began_s)

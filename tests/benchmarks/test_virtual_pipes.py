@@ -1,6 +1,7 @@
 """HTTP over connections in memory."""
 
 import asyncio
+import signal
 
 import pytest
 
@@ -36,6 +37,17 @@ def test_large_bodies_cross_one_connection_in_both_directions():
             await client.request("GET", url)
 
     run(echo, main)
+
+
+def test_signals_reach_their_handlers():
+    async def main():
+        received = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, received.set)
+        signal.raise_signal(signal.SIGUSR1)
+        await asyncio.wait_for(received.wait(), 1.0)
+
+    with asyncio.Runner(loop_factory=PipeLoop) as runner:
+        runner.run(main())
 
 
 def test_a_client_that_leaves_a_stream_cancels_its_handler():
