@@ -18,7 +18,7 @@ from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.outcome import RequestOutcome
+from live_bridge.execution.outcome import RequestOutcome, has_cost_no_work, is_own_fault
 from live_bridge.execution.record import RequestRecord
 from live_bridge.execution.request import (
     ALL_USAGE,
@@ -37,7 +37,7 @@ from live_bridge.execution.retry import best_error
 from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import restore_former_names
-from live_bridge.http.server import Response, send_error
+from live_bridge.http.server import Response, log_ids, send_error
 from live_bridge.http.types import Request
 from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.reasons import REASONS
@@ -108,6 +108,9 @@ class CompletionsHandler:
             if isinstance(job.sink, ClientWriter) and not job.answerer:
                 refuse(job, job.sink.response, 503, text, "draining", retry_after(1.0))
 
+    def now(self) -> float:
+        return self._runner.clock.now()
+
     def is_of_peers(self, model: str) -> bool:
         return self._models.is_of_peers(model)
 
@@ -121,39 +124,41 @@ class CompletionsHandler:
 
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
+        response.request_id = self._runner.next_id()
         if self.refuse_if_draining(response):
             return
         facts = None
         try:
             facts = self._parse(request, user)
-            job = await self._admit(request, facts, user)
+            job = await self._admit(request, response.request_id, facts, user)
         except BadRequestError as error:
             self._metrics.http_error(error.code)
             if facts and error.status in (402, 503):
                 self._errors.record_cause(facts, str(error))
-            self.end_refused(request, user, facts, error.status, error.code)
+            self.end_refused(request, response, user, facts, error.status, error.code)
             send_error(response, error.status, str(error), error.code, [(b"retry-after", b"1")] if error.status == 503 else None)
             return
         runner, bucket = self._runner, user.tokens if user and job.path not in TOKENIZING else None
         if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):
-            self.end_refused(request, user, job.facts, 429, "key_tokens")
+            self.end_refused(request, response, user, job.facts, 429, "key_tokens")
             return
         sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
         job.keep_alive = sink.keep_alive
         runner.jobs[job.id] = job
         self._status.requests.begin(job, request, self._errors.model_name(job.facts))
         self._status.arrived()
+        self.begin(job)
         outcome = CANCELLED
         try:
             outcome = await self._serve(job, sink, response, user.pseudonym if user else "")
             if job.duplicate is not None and job.answerer not in {"", job.id}:
                 await asyncio.wait((job.duplicate,))
         finally:
-            self._end(self._finish(request, job, outcome, user, bucket))
+            self._end(self._finish(request, response, job, outcome, user, bucket))
 
     # -- who can execute it
 
-    async def _admit(self, request: Request, facts: RequestInfo, user: ApiKey | None) -> InFlightRequest:
+    async def _admit(self, request: Request, job_id: str, facts: RequestInfo, user: ApiKey | None) -> InFlightRequest:
         """Size a request, and find out whether it needs a peer or must stay.
 
         errors   BadRequestError
@@ -162,7 +167,7 @@ class CompletionsHandler:
         facts = self._with_size(facts, size)
         peers = await self._providers(facts) if facts.model else []
         is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
-        job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
+        job = InFlightRequest.of(job_id, request, facts, self._runner.clock.now())
         job.size = size
         job.expected_prompt = size.prompt
         job.has_limit = size.limit is not None
@@ -232,6 +237,9 @@ class CompletionsHandler:
 
     # -- execution
 
+    def begin(self, job: InFlightRequest) -> None:
+        """Called before the first attempt at an admitted request, whose span starts here; see observability/tracing.py."""
+
     async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response, client: str) -> str:
         """Make attempts until the request has ended; return the outcome. `client` is the pseudonym of its API key."""
         stream = ResumableWriter(sink, job) if self._resumes and job.facts.stream and job.path in PATHS else None
@@ -259,33 +267,41 @@ class CompletionsHandler:
 
     # -- the end
 
-    def end_refused(self, request: Request, user: ApiKey | None, facts: RequestInfo | None, status: int, code: str) -> None:
+    def end_refused(
+        self, request: Request, response: Response, user: ApiKey | None, facts: RequestInfo | None, status: int, code: str
+    ) -> None:
         """End a request that was not admitted. The error's text may quote the request, and stays out."""
         facts = facts or _UNREAD._replace(tier=self._default_tier)
         result = "failed" if status in (402, 503) else REJECTED
-        outcome = RequestOutcome(request, result, user.name if user else "", self._errors.model_name(facts), facts.tier)
+        outcome = RequestOutcome(request, response, result, user.name if user else "", self._errors.model_name(facts), facts.tier)
         outcome.unscheduled = code if code in REASONS else f"the node answered with status {status} ({code})"
-        outcome.is_counted = result == "failed"
         self._end(outcome)
 
-    def end_unscheduled(self, request: Request, user: ApiKey | None, job: InFlightRequest) -> None:
+    def end_unscheduled(self, request: Request, response: Response, user: ApiKey | None, job: InFlightRequest) -> None:
         """End a request that has gone straight to an own engine."""
-        facts, name = job.facts, self._errors.model_name(job.facts)
-        result = "failed" if job.attempt.outcome == FAILED_BEFORE_OUTPUT else job.attempt.outcome
-        latency_s = (time.monotonic() - job.attempts[0].started_s) * self._runner.clock.time_scale
-        outcome = RequestOutcome(request, result, user.name if user else "", name, facts.tier, job, latency_s)
+        facts, result = job.facts, job.attempt.outcome
+        runs_model = job.path not in TOKENIZING
+        if result in (REJECTED, FAILED_BEFORE_OUTPUT):
+            error = best_error(job.attempts)
+            result = REJECTED if error.is_about_request else OVERLOADED if error.status == 429 else "failed"
+        if result in FAILURES and runs_model:
+            self._errors.record_cause(facts, f"the engine of this node fails with status {best_error(job.attempts).status or 502}")
+        outcome = RequestOutcome(
+            request, response, result, user.name if user else "", self._errors.model_name(facts), facts.tier, job
+        )
+        outcome.latency_s = self._runner.clock.now() - job.arrived_s
+        outcome.prompt_tokens = _counted_prompt(job) if job.executions else 0
         outcome.unscheduled = "unscheduled"
-        outcome.is_counted = False
-        if result != CANCELLED and job.path not in TOKENIZING:
-            if not job.attempt.failure:
-                self._status.faults.requests.clear(name)
-            elif not (error := best_error(job.attempts)).is_about_request:
-                self._errors.record_cause(facts, f"the engine of this node fails with status {error.status or 502}")
-                self._count(RequestOutcome(request, "failed", outcome.key, name, facts.tier, unscheduled="unscheduled"))
         self._end(outcome)
 
     def _finish(
-        self, request: Request, job: InFlightRequest, result: str, user: ApiKey | None, bucket: TokenBucket | None
+        self,
+        request: Request,
+        response: Response,
+        job: InFlightRequest,
+        result: str,
+        user: ApiKey | None,
+        bucket: TokenBucket | None,
     ) -> RequestOutcome:
         """Release what a scheduled request holds, and return its outcome."""
         runner, facts = self._runner, job.facts
@@ -299,23 +315,15 @@ class CompletionsHandler:
         self._delegation_client.forget(job.id)
         job.sink = job.keep_alive = None
         is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
-        runner.dispatch(
-            RequestFinished(
-                job.id,
-                result == SUCCESS,
-                latency_s,
-                job.tokens,
-                is_slow or result in FAILURES,
-                job.billed_micro,
-                job.prompt_tokens,
-                is_outage=job.attempt.failure is not None,
-            )
-        )
+        event = RequestFinished(job.id, result == SUCCESS, latency_s, job.tokens, is_slow, job.billed_micro, job.prompt_tokens)
+        if result != SUCCESS:
+            self._explain_end(event, job, result)
+        runner.dispatch(event)
         if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
             result, latency_s = SUCCESS, job.answered_s - job.arrived_s
         elif job.answerer not in ("", job.id) and result != CANCELLED:  # or a part of it
             result = INTERRUPTED
-        if result == INTERRUPTED:
+        if result == INTERRUPTED and not is_own_fault(job, result):
             self._errors.record_cause(
                 facts, f"the answer of {self._errors.name_of(job.executor)} broke off; the log has the details"
             )
@@ -332,29 +340,59 @@ class CompletionsHandler:
         self._learn_size(job, name)
         prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
         key = user.name if user else ""
-        return RequestOutcome(request, result, key, name, facts.tier, job, latency_s, ttft_s, prompt_tokens, is_slow)
+        return RequestOutcome(request, response, result, key, name, facts.tier, job, latency_s, ttft_s, prompt_tokens, is_slow)
+
+    def _explain_end(self, event: RequestFinished, job: InFlightRequest, result: str) -> None:
+        """Tell the scheduler whether a request without a whole answer is a miss, and how much of it is demand."""
+        event.is_outage = job.attempt.failure is not None
+        if is_own_fault(job, result):
+            event.is_missed = False
+            event.is_excused = True
+            is_refused_unread = job.is_too_long and not job.tokens and all(one.is_refusal for one in job.attempts)
+            if is_refused_unread or not job.attempts:
+                event.is_void = True
+            elif self._delegation_client.refusals.is_confirmed(job):
+                event.is_void = has_cost_no_work(job, self._runner.clock.time_scale)
+                event.done_tokens = self.sizer.tokens_so_far(job)
+        elif result in FAILURES:
+            event.is_missed = True
+        elif not event.is_missed and event.latency_s <= self._runner.config.slo_s[job.facts.tier]:
+            event.is_excused = True
+            event.done_tokens = self.sizer.tokens_so_far(job) if job.is_executing else None
 
     def _end(self, outcome: RequestOutcome) -> RequestRecord:
         """Report a request that has ended, in whatever way; return its entry in /requests."""
         record = self._status.requests.close(outcome)
-        if outcome.is_counted:
+        if outcome.unscheduled and outcome.request.path in TOKENIZING:
+            self._metrics.request_without_objective(outcome.result)
+        else:
             self._count(outcome)
-        for attempt in outcome.job.attempts if outcome.job and not outcome.unscheduled else ():
-            if attempt.reason:
-                details = {"request": record.id, "outcome": outcome.result, "reason": attempt.reason}
-                LOG.info("the execution has failed", extra=details)
+        attempts = outcome.job.attempts if outcome.job else ()
+        if outcome.result != SUCCESS or len(attempts) > 1:
+            details = log_ids(record.id, record.client_id) | {"outcome": outcome.result}
+            for attempt in attempts:
+                if attempt.reason:
+                    LOG.info("the execution has failed", extra=details | {"reason": attempt.reason})
+            level = logging.INFO if outcome.result == "failed" and not any(one.reason for one in attempts) else logging.DEBUG
+            LOG.log(level, "the request has ended", extra=details | {"status": outcome.response.status})
         return record
 
     def _count(self, outcome: RequestOutcome) -> None:
         job, result, latency_s, tier = outcome.job, outcome.result, outcome.latency_s, outcome.tier
         executor = job.executor if job else ""
         tokens = job.tokens if job else 0
+        is_at_fault = result != SUCCESS and is_own_fault(job, result)
         if outcome.unscheduled:
             self._status.arrived()
-        self._status.ended(result, latency_s, tier, executor, outcome.model, tokens, is_slow=outcome.is_slow)
+        self._status.ended(
+            result, latency_s, tier, executor, outcome.model, tokens, is_slow=outcome.is_slow, is_own_fault=is_at_fault
+        )
         used = Usage(outcome.key, outcome.model, outcome.prompt_tokens, tokens, executor not in ("", self._runner.me))
         slo_s = 0.0 if outcome.is_slow else self._runner.config.slo_s[tier]
-        self._metrics.request(result, latency_s, outcome.ttft_s, slo_s, TIER_NAMES[tier], used, stream=not job or job.facts.stream)
+        stream = job is not None and job.facts.stream
+        self._metrics.request(
+            result, latency_s, outcome.ttft_s, slo_s, TIER_NAMES[tier], used, stream=stream, is_own_fault=is_at_fault
+        )
 
     def _learn_size(self, job: InFlightRequest, model: str) -> None:
         if counted := self.sizer.record(job):
@@ -375,7 +413,8 @@ class CompletionsHandler:
         config, tier = self._runner.config, job.facts.tier
         if ttft_s is None or not job.facts.stream:
             return False
-        tokens = math.ceil(job.tokens / job.facts.choices)
+        is_uncounted = job.may_hide_tokens and job.attempt.counted_after is None and not job.attempt.is_served
+        tokens = 1 if is_uncounted else math.ceil(self.sizer.streamed_tokens(job) / job.facts.choices)
         return not meets_token_objectives(ttft_s, latency_s, tokens, config.ttft_s[tier], config.tpot_s[tier])
 
 

@@ -67,7 +67,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
-        handler.end_refused(request, user, facts, 429, "key_tokens")
+        handler.end_refused(request, response, user, facts, 429, "key_tokens")
         return
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     if facts and request.path not in TOKENIZING:
@@ -75,27 +75,36 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         sent.headers, sent.body = client.with_tier(sent.headers, sent.body, priority)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
-    job = InFlightRequest.of("", sent, facts or _NO_MODEL, 0.0)
+    job = InFlightRequest.of(response.request_id, sent, facts or _NO_MODEL, handler.now())
     job.engine = engine.index
     job.engines = () if facts else (engine.index,)
+    if facts:
+        handler.begin(job)
+        sent.headers = job.headers  # with the span as parent
     try:
-        await AttemptLoop(job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response)).run()
+        is_at_fault = client.is_at_fault if request.path in (*GENERATING, *READING) else None
+        await AttemptLoop(
+            job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response), is_at_fault
+        ).run()
+        error = best_error(job.attempts) if job.attempt.failure else None
+        if bucket:
+            used = job.prompt_tokens + job.tokens
+            bucket.give_back(reserved if error and not response.started else reserved - (used or reserved))
+        if error:
+            _send_error(job, response, error)
+        elif facts:
+            handler.failover.record_success(job, client.engines)
     finally:
-        if facts and job.attempts:
-            handler.end_unscheduled(request, user, job)
-    error = best_error(job.attempts) if job.attempt.failure else None
-    if bucket:
-        used = job.prompt_tokens + job.tokens
-        bucket.give_back(reserved if error and not response.started else reserved - (used or reserved))
-    if error and response.started:
+        if facts:
+            handler.end_unscheduled(request, response, user, job)
+
+
+def _send_error(job: InFlightRequest, response: Response, error: Attempt) -> None:
+    if response.started:
         response.abort()
-    elif error:
-        fault = (
-            "refuses the node's key; set engine.api_key_file" if error.status else "does not answer; `live_bridge doctor` says why"
-        )
-        response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
-    elif facts:
-        handler.failover.record_success(job, client.engines)
+        return
+    fault = "refuses the node's key; set engine.api_key_file" if error.status else "does not answer; `live_bridge doctor` says why"
+    response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
 
 
 async def _attempt(client: EngineClient, job: InFlightRequest, request: Request, response: Response) -> Attempt:
@@ -119,7 +128,7 @@ async def _attempt(client: EngineClient, job: InFlightRequest, request: Request,
                 attempt.prompt_tokens, attempt.tokens = token_counts(body)
                 response.send(status, headers, body)
     except HttpError as error:
-        attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR)
+        attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR, f"engine: {error}")
     if attempt.failure is None:
         attempt.outcome = SUCCESS
     client.engines.record(attempt, engine)

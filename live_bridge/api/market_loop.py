@@ -130,6 +130,7 @@ class MarketLoop(ScheduledLoop):
         event.names_model = bool(facts.model)
         event.priced_prompt = facts.prompt
         event.has_limit = job.has_limit
+        event.is_too_long = not runner.view.has_one_fixed_engine() and job.is_too_long
         event.is_counted = self._is_counted
         self._is_counted = self._is_counted or not peers
         has_peers = runner.view.peers_alive() or job.only_at

@@ -18,7 +18,7 @@ from live_bridge.engine.pool import EnginePool
 from live_bridge.execution.request import MESSAGES, PATHS
 from live_bridge.factory import LedgerHandle
 from live_bridge.former_names import restore_former_names
-from live_bridge.http.server import Response, send_error
+from live_bridge.http.server import Response, new_request_id, send_error
 from live_bridge.http.types import JSON, LIMITS, Request
 from live_bridge.ledger.client import PREFIX
 from live_bridge.observability.dashboard import EVENTS_PATH, PAGE_PATH, DashboardStream
@@ -108,6 +108,8 @@ class Router:
         key = "GET" if request.method == "HEAD" else request.method, path
         answer = self._users.get(key)
         if answer is not None:
+            if path not in PATHS:  # completions name their requests themselves
+                response.request_id = self._node.runner.next_id()
             keys = self._api_keys
             user = None if keys is None else keys.authenticate(request.headers, time.monotonic(), time.time())
             if isinstance(user, AuthFailure):
@@ -137,6 +139,7 @@ class Router:
 
     def _deny(self, path: str, response: Response, failure: AuthFailure) -> None:
         self._node.metrics.http_error(failure.reason)
+        response.request_id = new_request_id()
         if path.startswith(MESSAGES):
             send_error(
                 response, failure.status, orjson.loads(failure.body)["error"]["message"], failure.reason, failure.headers[1:]

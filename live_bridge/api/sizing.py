@@ -11,6 +11,7 @@ import orjson
 
 from live_bridge.api.auth import api_key_in
 from live_bridge.engine.client import EngineClient
+from live_bridge.execution.attempt import CANCELLED
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import TOKENIZING, RequestInfo
 from live_bridge.execution.sizes import Size, SizeClass, SizeEstimator, Source
@@ -68,6 +69,8 @@ class RequestSizer:
         if job.size is None or not job.attempts or job.path in TOKENIZING:
             return None
         attempt, finest = job.attempt, job.size.classes[-1]
+        if attempt.outcome == CANCELLED and not attempt.is_complete and job.is_executing:
+            self.estimator.record_closed(job.size, self._progress(job, job.size))
         ended = self._ended[finest] = self._ended.get(finest, 0) + 1
         if ended > _UNSAMPLED and ended % _SAMPLED_EVERY:
             return None
@@ -87,12 +90,27 @@ class RequestSizer:
         running = [
             (job, job.size)
             for job in self._runner.jobs.values()
-            if job.size and job.size.answer != job.size.limit and not job.facts.states_length and _is_executing(job)
+            if job.size and job.size.answer != job.size.limit and not job.facts.states_length and job.is_executing
         ]
         self.estimator.survey((size, self._progress(job, size)) for job, size in running)
         if not self._runner.view.has_one_fixed_engine():
             for engines in sorted({tuple(job.engines) for job, size in running if size.is_unknown and not job.only_at}):
                 self._runner.dispatch(DemandUnknown(engines, 1.5 * SURVEY_S))
+
+    def tokens_so_far(self, job: InFlightRequest) -> int | None:
+        """Estimate the tokens of an answer that has been stopped, over all its choices."""
+        return math.ceil(self._progress(job, job.size) * job.facts.choices) if job.size else None
+
+    def streamed_tokens(self, job: InFlightRequest) -> int:
+        """Return the tokens of a stream. Without the engine's count, it gets the benefit of the event that was due next."""
+        attempt = job.attempt
+        if attempt.counted_after is not None or job.tokens <= 1:
+            return job.tokens
+        if job.executor:
+            per_event = float(max(attempt.event_tokens, 1))
+        else:
+            per_event = self._engine_client.engines.engine_of(job).progress.tokens_per_event(job)
+        return round(per_event * (job.tokens + (0 if attempt.is_served else job.facts.choices)))
 
     def _executed_s(self, job: InFlightRequest) -> float:
         return (time.monotonic() - job.attempt.started_s) * self._runner.clock.time_scale
@@ -122,7 +140,3 @@ class RequestSizer:
         step_s = max(view.fastest_step_s(job.engine, job.executor), 1.0 / size.tokens_per_s, 1.0 / _MAX_SPEED)
         tokens = self._executed_s(job) / step_s
         return min(tokens, size.limit or job.own_context or view.max_context_tokens())
-
-
-def _is_executing(job: InFlightRequest) -> bool:
-    return bool(job.attempt.started_s) and job.attempt.failure is None

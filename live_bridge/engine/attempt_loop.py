@@ -15,12 +15,20 @@ from live_bridge.execution.retry import Action, Candidates, RequestTraits, Retry
 class AttemptLoop:
     """Tries running replicas without the scheduler. Subclasses add the scheduler's queues, released engines and peers."""
 
-    def __init__(self, job: InFlightRequest, pool: EnginePool, budget: RetryBudget, send: Callable[[], Awaitable[Attempt]]) -> None:
-        """`send` makes one attempt on the engine `job.engine`."""
+    def __init__(
+        self,
+        job: InFlightRequest,
+        pool: EnginePool,
+        budget: RetryBudget,
+        send: Callable[[], Awaitable[Attempt]],
+        is_at_fault: Callable[[InFlightRequest], Awaitable[bool]] | None = None,
+    ) -> None:
+        """`send` makes one attempt on the engine `job.engine`; for `is_at_fault`, see EngineClient."""
         self.job = job
         self.pool = pool
         self.budget = budget
         self._send = send
+        self._is_at_fault = is_at_fault
 
     async def run(self) -> None:
         """Continue until the last of `job.attempts` is final, or no executor takes the request."""
@@ -30,7 +38,15 @@ class AttemptLoop:
             if step.uses_budget:
                 self.budget.spend()
             if step.action is Action.FINISH or not self.apply(step, candidates):
+                await self._judge_final_error(attempt)
                 return
+
+    async def _judge_final_error(self, attempt: Attempt) -> None:
+        """Find out whether the request is to blame for an own engine's 500, since that is no miss."""
+        is_unexplained = attempt.status == 500 and not (attempt.peer or attempt.is_request_fault or attempt.is_answered)
+        if is_unexplained and attempt.is_alive is not False and self._is_at_fault and await self._is_at_fault(self.job):
+            attempt.is_request_fault = True
+            self.pool.health.excuse(self.job.attempts)
 
     async def _decide(self) -> tuple[Step, Candidates]:
         job = self.job

@@ -12,12 +12,10 @@ from typing import Any
 from live_bridge.engine.adapters import Adapter
 from live_bridge.engine.answers import read_answer
 from live_bridge.engine.attempt_loop import AttemptLoop
-from live_bridge.engine.cache_hits import cached_part
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
-from live_bridge.engine.speed import Served
 from live_bridge.execution.answer_events import error_in
-from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS, Attempt, Failure, failure_of
+from live_bridge.execution.attempt import Attempt, Failure, failure_of
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
@@ -43,6 +41,8 @@ MOST_BODY = 64 << 20
 """Maximum size of a page of the engine, and of text that a peer sends in one piece."""
 PAGE_S = 3.0
 """Time limit (wall clock) of such a page: users wait for it."""
+CANARY_PAUSE_S = 5.0
+"""Wall-clock seconds after a failed canary in which errors count against the engine: canaries must not add to an outage."""
 ASK_USAGE = b'"stream_options":{"include_usage":1,"continuous_usage_stats":1}'
 """What nodes of release 0.2.0 append to the work that they send. Strict engines refuse it."""
 PRIORITY = b'"priority":%d'
@@ -110,6 +110,7 @@ class EngineClient:
         self._idle_timeout_s = idle_timeout_s
         self._has_priorities = has_priorities
         self._stream_usage = stream_usage
+        self._next_canary_s: dict[int, float] = {}  # by engine
 
     @property
     def adapter(self) -> Adapter:
@@ -222,7 +223,19 @@ class EngineClient:
                 engine.stores, engine.stores_until_s = status == 404 and b"resp_none" in body, time.monotonic() + _STORES_S
         return engine.stores
 
+    async def is_at_fault(self, job: InFlightRequest) -> bool:
+        """Return whether a request is to blame for its engine's error. An engine that has just failed a canary gets none."""
+        if time.monotonic() < self._next_canary_s.get(job.engine, 0.0):
+            return False
+        return await self.serves_canary(job)
+
     async def serves_canary(self, job: InFlightRequest) -> bool:
+        is_served = await self._send_canary(job)
+        if not is_served:
+            self._next_canary_s[job.engine] = time.monotonic() + CANARY_PAUSE_S
+        return is_served
+
+    async def _send_canary(self, job: InFlightRequest) -> bool:
         """Return whether the engine of a failed request takes a trivial one on the same route."""
         engine = self._engines.engine_of(job)
         prompt, limits = ROUTES[job.path]
@@ -268,7 +281,7 @@ class EngineClient:
         finally:
             engine.in_flight -= 1
             del engine.executions[job]
-            _record_speed(engine, job, execution.start_s, now())
+            engine.record_speed(job, execution.start_s)
             self._engines.record(attempt, engine)
         return attempt
 
@@ -285,11 +298,11 @@ class EngineClient:
             await self._send(engine, job, sink, now)
 
     async def _explain_drop(self, engine: EngineMonitor, job: InFlightRequest) -> None:
-        """Ask for the beginning of a dropped answer without a stream: only then does vLLM say that the request is invalid."""
+        """Ask for the beginning of a dropped answer without a stream: only then does vLLM say what is wrong with it."""
         with suppress(HttpError, TimeoutError):
             status, body = await asyncio.wait_for(self.post(job.path, with_fields(job.body, *_SHORT_AND_PLAIN), engine), PAGE_S)
-            if status in (400, 422):
-                job.attempt.fail(Failure.INVALID, "", status, (status, JSON, body))
+            if status in (400, 422, 500):
+                job.attempt.fail(failure_of(status), "", status, (status, JSON, body))
 
     async def _send(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> None:
         body, usage = job.body, ALL_USAGE
@@ -329,17 +342,6 @@ def _without_alias(body: bytes, engine: EngineMonitor) -> bytes:
     name = read_object(body).get("model") if engine.aliases else None
     listed = engine.aliases.get(name) if isinstance(name, str) else None
     return body if listed is None else with_fields(body, b'"model":' + json.dumps(listed).encode())
-
-
-def _record_speed(engine: EngineMonitor, job: InFlightRequest, start_s: float, now_s: float) -> None:
-    attempt = job.attempt
-    if attempt.outcome not in (REJECTED, FAILED_BEFORE_OUTPUT):
-        is_whole = attempt.outcome == SUCCESS and job.facts.choices == 1
-        size = attempt.prompt_tokens or job.expected_prompt, attempt.tokens
-        served = Served(start_s, now_s, *size, is_whole, engine.first_token_s(job), cached_part(job, size[0]))
-        engine.served.extend(served.split(job.facts.choices, job.samples))
-        if is_whole:
-            engine.progress.learn(job)
 
 
 def with_priority(body: bytes, tier: int) -> bytes:

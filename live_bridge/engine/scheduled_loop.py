@@ -18,7 +18,9 @@ from wwwserve.market.autoscaler.placement import IS_DOWN, IS_STARTING
 class ScheduledLoop(AttemptLoop):
     def __init__(self, job: InFlightRequest, sink: ResponseWriter, client: EngineClient, failover: Failover) -> None:
         self.runner = failover.runner
-        super().__init__(job, client.engines, failover.budget, partial(client.attempt, job, sink, self.runner.clock.now))
+        super().__init__(
+            job, client.engines, failover.budget, partial(client.attempt, job, sink, self.runner.clock.now), client.is_at_fault
+        )
         self.sink = sink
         self.assignment: Assignment | None = None  # the latest one
         self._client = client

@@ -1,5 +1,6 @@
 """One execution of a request, by one engine or peer."""
 
+import time
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
@@ -66,9 +67,11 @@ class Attempt:
     forbids_retry: bool = False  # at this seller
     is_alive: bool | None = None  # the executor, afterwards; None = unknown
     is_request_fault: bool | None = None  # of an ERROR; None = unknown
+    failed_s: float = field(default=0.0, kw_only=True)  # on the monotonic clock
 
     def fail(self, failure: Failure, reason: str = "", status: int = 0, response: WholeResponse | None = None) -> None:
         self.failure = failure
+        self.failed_s = time.monotonic()
         self.reason = reason
         self.status = status
         if status != 401:  # that is about a node's key, and users would take their own for wrong

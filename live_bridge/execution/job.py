@@ -188,6 +188,15 @@ class InFlightRequest:
         return not (self.is_patient and self.only_at)
 
     @property
+    def is_too_long(self) -> bool:
+        """Whether the estimate of its prompts exceeds the context of the own engines."""
+        return 0 < self.own_context * (self.facts.choices // self.samples) < self.expected_prompt
+
+    @property
+    def is_executing(self) -> bool:
+        return bool(self.attempt.started_s) and self.attempt.failure is None
+
+    @property
     def billed_micro(self) -> int:
         return self.order.billed_micro if self.order else 0
 

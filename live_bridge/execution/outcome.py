@@ -1,14 +1,23 @@
-"""How a local user's request has ended. Metrics, status, /requests, span and log all derive from this one record."""
+"""How a local user's request has ended. Metrics, status, /requests, span and log all derive from this one record.
+
+docs/monitoring.md has the table of what each way to end counts as.
+"""
 
 from dataclasses import dataclass
 
+from live_bridge.execution.attempt import INTERRUPTED, REJECTED
 from live_bridge.execution.job import InFlightRequest
+from live_bridge.http.server import Response
 from live_bridge.http.types import Request
+
+PROMPT_REFUSAL_S = 1.0
+"""Market seconds within which an error shows that the engine has not worked on a request."""
 
 
 @dataclass(slots=True, eq=False, repr=False)  # it holds a prompt
 class RequestOutcome:
     request: Request
+    response: Response
     result: str  # one of metrics.OUTCOMES
     key: str  # name of its API key
     model: str  # never a name that only its client knows
@@ -19,4 +28,18 @@ class RequestOutcome:
     prompt_tokens: int = 0  # that count as used
     is_slow: bool = False  # it has missed its TTFT or TPOT objective
     unscheduled: str = ""  # why it has not reached the scheduler; a key of observability/reasons.py, or a text
-    is_counted: bool = True  # in the metrics and the status
+
+
+def is_own_fault(job: InFlightRequest | None, result: str) -> bool:
+    """Return whether a request is itself to blame for its error. A seller cannot say so of an answer that it has begun."""
+    if result == INTERRUPTED and job:
+        return job.attempt.is_about_request and not job.attempt.peer
+    return result == REJECTED
+
+
+def has_cost_no_work(job: InFlightRequest, time_scale: float) -> bool:
+    """Return whether all attempts have failed at once. An error may also come after a whole answer was computed."""
+    return all(
+        one.failure and not one.is_answered and (one.failed_s - one.started_s) * time_scale < PROMPT_REFUSAL_S
+        for one in job.attempts
+    )

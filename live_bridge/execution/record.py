@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 
 from live_bridge.execution.attempt import Executor
 from live_bridge.execution.job import InFlightRequest
+from live_bridge.http.server import MAX_ID_BYTES
 from wwwserve.market.engine_model import estimate_completion_s
 
-MAX_ID_BYTES = 200
 MAX_STEPS = 8
 """A record keeps so many of its latest decisions, and of its latest failures."""
 OF_PEERS, NO_QUOTE = "of_peers", "none"

@@ -138,6 +138,11 @@ class SizeEstimator:
         if answer:
             answer_lengths.record_answer(size.classes, answer, (size.limit or 0) if is_complete else answer)
 
+    def record_closed(self, size: Size, tokens: float) -> None:
+        """Count an answer that its client has stopped against the running ones, which would otherwise leave the demand unknown."""
+        for one in size.classes:
+            one.ended_tokens += tokens
+
     def survey(self, running: Iterable[tuple[Size, float]]) -> None:
         """Take the running requests that may exceed their forecast, each with its tokens so far."""
         for one in self._surveyed:

@@ -33,6 +33,8 @@ _GONE_S = 130
 """A client whose host acknowledges nothing for this long is disconnected, and its request cancelled. No multiple of the
 client's limit: with both ends probing at the same moments, a few of 14,000 sound connections timed out."""
 BACKLOG = 4096
+MAX_ID_BYTES = 200
+"""Part of a client's x-request-id that is kept."""
 NEVER = float("inf")
 STATUS_LINES = {int(status): f"HTTP/1.1 {int(status)} {status.phrase}\r\n".encode() for status in HTTPStatus}
 _ANTHROPIC_ERRORS = {
@@ -53,7 +55,7 @@ class Response:
 
     __slots__ = (
         "_chunked", "_fixed", "_http_1_0", "_keep_alive", "_line_start", "_no_body", "connection", "drops_comments", "ended",
-        "path", "started",
+        "path", "request_id", "started", "status",
     )  # fmt: skip
 
     def __init__(
@@ -66,6 +68,8 @@ class Response:
         self._chunked = False
         self.path = ""  # of the request: it decides the format of errors
         self._fixed = fixed_headers(asked or [], connection.server.origins)  # instead of a handler's of the same name
+        self.request_id = ""  # its x-request-id, unless the client or the handler sets one
+        self.status = 0  # once it has started
         self.started = False  # the head has been written
         self.ended = False  # complete or aborted
         self.drops_comments = False  # of server-sent events
@@ -145,8 +149,11 @@ class Response:
         if self._fixed:
             names = {name for name, _ in self._fixed}
             headers = [*(pair for pair in headers if pair[0] not in names), *self._fixed]
+        if self.request_id and header_of(headers, b"x-request-id") is None:
+            headers = [*headers, (b"x-request-id", self.request_id.encode())]
         text = header_bytes(headers)
         self.started = True
+        self.status = status
         server = self.connection.server
         self._keep_alive = self._keep_alive and not server.draining
         line = STATUS_LINES.get(status) or b"HTTP/1.1 %d \r\n" % status
@@ -570,7 +577,9 @@ class HttpServer:
         if error is None and response.ended:
             return
         self.count("handler_failed")
-        LOG.error("%s %s: %s", request.method, request.path, failure(error))
+        response.request_id = response.request_id or new_request_id()
+        ids = log_ids(response.request_id, (request.header(b"x-request-id") or b"")[:MAX_ID_BYTES])
+        LOG.error("%s %s: %s", request.method, request.path, failure(error), extra=ids)
         if response.started:
             response.abort()
         elif not response.ended:
@@ -594,8 +603,20 @@ def fixed_headers(asked: Headers, origins: Collection[bytes]) -> Headers:
     return found
 
 
+def new_request_id() -> str:
+    """Return an id for an error whose handler has not named the request."""
+    return os.urandom(8).hex()
+
+
+def log_ids(request_id: str, client_id: bytes) -> dict[str, str | None]:
+    """Return the fields by which a line of the log names its request, as /requests does."""
+    return {"request": request_id, "client_id": client_id.decode(errors="replace") or None}
+
+
 def send_error(response: Response, status: int, message: str, code: str, more: Headers | None = None) -> None:
     """Send an error in the JSON format of OpenAI's API, or of Anthropic's on its routes; `more` are further headers."""
+    if isinstance(response, Response) and not response.request_id:
+        response.request_id = new_request_id()
     response.send(status, [*JSON, *(more or [])], orjson.dumps(error_body(getattr(response, "path", ""), status, message, code)))
 
 

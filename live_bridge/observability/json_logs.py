@@ -40,13 +40,13 @@ class JsonFormatter(logging.Formatter):
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
             "where": record.name,
-            "what": redact(record.getMessage()),
+            "what": _plain(record.getMessage()),
         }
         for name, value in vars(record).items():
             if name not in _OWN and name not in line:
                 line[name] = WITHHELD if name.lower() in PRIVATE else _plain(value)
         if record.exc_info and record.exc_info[0] is not None:
-            line["error"] = redact(self.formatException(record.exc_info))
+            line["error"] = _plain(self.formatException(record.exc_info))
         return orjson.dumps(line).decode()
 
 

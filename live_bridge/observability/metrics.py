@@ -392,6 +392,7 @@ class NodeMetrics:
         usage: Usage | None = None,
         *,
         stream: bool = True,
+        is_own_fault: bool = False,
     ) -> None:
         """Count a finished request of an own client.
 
@@ -401,6 +402,8 @@ class NodeMetrics:
         slo_s       the latency target
         tier        service tier, one of TIER_NAMES
         usage       None = of no account
+
+        A request's own fault is no miss, however late it shows.
         """
         self._requests[(outcome,)] += 1
         if outcome == "success":
@@ -409,7 +412,7 @@ class NodeMetrics:
             self._ttft.observe(ttft_s, "true" if stream else "false")
         late = latency_s > slo_s
         result = "abandoned"
-        if late or outcome not in ABANDONED:
+        if not is_own_fault and (late or outcome not in ABANDONED):
             result = "missed" if late or outcome != "success" else "attained"
             self._slo[tier, result] += 1
         if usage is not None:
@@ -419,6 +422,10 @@ class NodeMetrics:
             self._key_requests[usage.key, model, result, "peer" if usage.is_delegated else "self"] += 1
             self._key_tokens[usage.key, model, "prompt"] += usage.prompt_tokens
             self._key_tokens[usage.key, model, "completion"] += usage.completion_tokens
+
+    def request_without_objective(self, outcome: str) -> None:
+        """Count a finished request for which no model runs."""
+        self._requests[(outcome,)] += 1
 
     def retry(self, after: str) -> None:
         """Count a retry; `after` is where the first execution failed, local or peer."""

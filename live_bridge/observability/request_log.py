@@ -9,8 +9,9 @@ from typing import Any
 from live_bridge.execution.attempt import Executor
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome
-from live_bridge.execution.record import MAX_ID_BYTES, NO_QUOTE, Candidate, Decision, RequestRecord
+from live_bridge.execution.record import NO_QUOTE, Candidate, Decision, RequestRecord
 from live_bridge.execution.request import MOST_TOKENS
+from live_bridge.http.server import MAX_ID_BYTES
 from live_bridge.http.types import Request, header_of
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.reasons import HANDED_OVER, NEEDS_PEER, QUOTE, QUOTES, REASONS, look_up
@@ -46,8 +47,10 @@ class RequestLog:
             self.end(job, outcome.result, outcome.latency_s)
             return self._ended[-1]
         record = self.add_unscheduled(outcome.request, outcome.unscheduled, outcome.result, outcome.latency_s)
+        record.id = outcome.response.request_id or record.id
         if job:
             record.model = outcome.model
+            record.tier = outcome.tier
             record.update(job)
         return record
 
@@ -70,20 +73,16 @@ class RequestLog:
 
     def latest(self) -> list[dict[str, Any]]:
         """Report the requests that have ended last, the newest first."""
-        return [self._report(record) for record in islice(reversed(self._ended), MAX_REPORTS)]
+        return [self.report(record) for record in islice(reversed(self._ended), MAX_REPORTS)]
 
     def find(self, wanted: bytes) -> list[dict[str, Any]]:
         """Report the requests with this id, the newest first. The node's own id precedes any client's copy of it."""
         name, client_id = wanted.decode(errors="replace").removesuffix(DUPLICATE_SUFFIX), wanted[:MAX_ID_BYTES]
         records = chain(reversed(self._runner.recorder.open.values()), reversed(self._ended))
         matches = [record for record in records if record.id == name or record.client_id == client_id]
-        return [self._report(record) for record in sorted(matches, key=lambda record: record.id != name)[:MAX_REPORTS]]
+        return [self.report(record) for record in sorted(matches, key=lambda record: record.id != name)[:MAX_REPORTS]]
 
-    def report_of(self, job: InFlightRequest) -> dict[str, Any]:
-        """Report a request in flight, with its latency so far."""
-        return self._report(self._runner.recorder.open[job.id]) | {"latency_s": self._runner.clock.now() - job.arrived_s}
-
-    def _report(self, record: RequestRecord) -> dict[str, Any]:
+    def report(self, record: RequestRecord) -> dict[str, Any]:
         if job := self._runner.jobs.get(record.id):
             record.update(job)
         last = record.last

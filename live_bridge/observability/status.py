@@ -321,10 +321,21 @@ class NodeStatus:
         self._history.flow(self._runner.me, executor, "copy" if job_id.endswith(DUPLICATE_SUFFIX) else "user")
 
     def ended(
-        self, outcome: str, latency_s: float, tier: int, executor: str, model: str = "", tokens: int = 0, *, is_slow: bool = False
+        self,
+        outcome: str,
+        latency_s: float,
+        tier: int,
+        executor: str,
+        model: str = "",
+        tokens: int = 0,
+        *,
+        is_slow: bool = False,
+        is_own_fault: bool = False,
     ) -> None:
         """Record the end of an own request of a service tier; `executor` is empty for local or failed ones."""
-        self._history.ended(model, tokens, is_failed=outcome in FAILURES)
+        self._history.ended(model, tokens, is_failed=outcome in FAILURES and not is_own_fault)
+        if is_own_fault:
+            return
         config = self._runner.config
         late = is_slow or latency_s > config.slo_s[tier]
         if outcome == "success":

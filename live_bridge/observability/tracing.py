@@ -6,6 +6,7 @@ Imported only when the environment asks for traces (`factory.request_classes`): 
 import os
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property
 from hashlib import blake2b
 from typing import Any
 
@@ -19,13 +20,13 @@ from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanK
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.client import EngineClient
 from live_bridge.execution.attempt import SUCCESS, Attempt
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import EMBEDDINGS, KEEP_BYTES
+from live_bridge.execution.outcome import RequestOutcome
+from live_bridge.execution.record import RequestRecord
+from live_bridge.execution.request import EMBEDDINGS, MOST_TOKENS
 from live_bridge.execution.writers import Now, ResponseWriter
-from live_bridge.http.server import Response
 from live_bridge.http.types import Headers
 from live_bridge.peers.delegation_client import DelegationClient
 
@@ -34,6 +35,8 @@ EXPORT_S = 2.0
 TIMEOUTS = "OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"
 OPERATIONS = {"/v1/completions": "text_completion", EMBEDDINGS: "embeddings"}
 """Names of operations in the semantic conventions for generative AI; "chat" for all other paths."""
+MAX_TEXT = 256
+"""Characters of a name that a client or a peer has chosen."""
 HEADERS = frozenset((b"traceparent", b"tracestate"))
 PROPAGATOR = TraceContextTextMapPropagator()
 TRACER = trace.get_tracer("live_bridge")
@@ -50,7 +53,7 @@ def start(node_id: str) -> None:
 
 
 class SpanWriter:
-    """Passes an answer on, and records its status, its length and the time to its first byte in a span; see ResponseWriter."""
+    """Passes an answer on, and records its status and the time to its first byte in a span; see ResponseWriter."""
 
     def __init__(self, sink: ResponseWriter, span: Span) -> None:
         self._sink = sink
@@ -60,9 +63,6 @@ class SpanWriter:
 
     async def whole(self, status: int, headers: Headers, body: bytes) -> None:
         self._span.set_attribute("http.response.status_code", status)
-        match parse_json_or_none(body if len(body) <= KEEP_BYTES else b""):  # a peer's could take seconds
-            case {"usage": {"prompt_tokens": int(tokens)} | {"input_tokens": int(tokens)}}:
-                self._span.set_attribute("gen_ai.usage.input_tokens", tokens)
         await self._sink.whole(status, headers, body)
 
     async def head(self, status: int, headers: Headers) -> None:
@@ -77,47 +77,59 @@ def shared_context(request_id: str) -> SpanContext:
     return SpanContext(int.from_bytes(digest[:16]), int.from_bytes(digest[16:]), True, TraceFlags(TraceFlags.SAMPLED))
 
 
-async def traced(
-    job: InFlightRequest,
-    sink: ResponseWriter,
-    kind: SpanKind,
-    run: Callable[[ResponseWriter], Awaitable[str]],
-    links: Sequence[Link] = (),
-    report: Callable[[InFlightRequest], dict[str, Any]] | None = None,
-) -> str:
-    """Run a request or an execution inside a span; return its outcome. Meanwhile the headers of `job` name the span as parent."""
-    headers = job.headers
+def _exportable(text: str) -> str:
+    """A batch of spans is one message. It is lost as a whole if it is too large, or holds half a surrogate pair."""
+    return text[:MAX_TEXT].encode(errors="replace").decode()
+
+
+def _start_span(request_id: str, path: str, headers: Headers, model: str, kind: SpanKind, links: Sequence[Link] = ()) -> Span:
     parent = PROPAGATOR.extract({name.decode(): value.decode("latin-1") for name, value in headers if name in HEADERS})
     if kind is SpanKind.CLIENT and not trace.get_current_span(parent).get_span_context().is_valid:  # a peer's request
-        parent = trace.set_span_in_context(NonRecordingSpan(shared_context(job.id)))
-    operation = OPERATIONS.get(job.path, "chat")
-    attributes: dict[str, str | bool] = {
+        parent = trace.set_span_in_context(NonRecordingSpan(shared_context(request_id)))
+    operation, model = OPERATIONS.get(path, "chat"), _exportable(model)
+    attributes = {
         "gen_ai.operation.name": operation,
         "gen_ai.provider.name": "wwwserve",
-        "gen_ai.request.model": job.facts.model,
-        "gen_ai.request.stream": job.facts.stream,
-        "wwwserve.request_id": job.id,
+        "gen_ai.request.model": model,
+        "wwwserve.request_id": _exportable(request_id),
     }
-    span = TRACER.start_span(f"{operation} {job.facts.model}".strip(), parent, kind, attributes, links)
+    return TRACER.start_span(f"{operation} {model}".strip(), parent, kind, attributes, links)
+
+
+def _start_span_of(job: InFlightRequest, kind: SpanKind, links: Sequence[Link] = ()) -> Span:
+    """Start a span, and name it as the parent in the headers of `job`."""
+    span = _start_span(job.id, job.path, job.headers, job.facts.model, kind, links)
+    span.set_attribute("gen_ai.request.stream", job.facts.stream)
     carrier: dict[str, str] = {}
     PROPAGATOR.inject(carrier, trace.set_span_in_context(span))
-    job.headers = [pair for pair in headers if pair[0] not in HEADERS]
+    job.headers = [pair for pair in job.headers if pair[0] not in HEADERS]
     job.headers += [(name.encode(), value.encode("latin-1")) for name, value in carrier.items()]
-    outcome = "cancelled"
+    return span
+
+
+def _end_span(span: Span, job: InFlightRequest | None, outcome: str) -> None:
+    if job:
+        span.set_attribute("wwwserve.executor", job.executor)
+        for name, tokens in ("input_tokens", job.prompt_tokens), ("output_tokens", job.tokens):
+            if 0 < tokens <= MOST_TOKENS:  # a peer can claim any number
+                span.set_attribute(f"gen_ai.usage.{name}", tokens)
+    if outcome != SUCCESS:
+        span.set_attribute("error.type", outcome)
+        span.set_status(StatusCode.ERROR)
+    span.end()
+
+
+async def traced(
+    job: InFlightRequest, sink: ResponseWriter, run: Callable[[ResponseWriter], Awaitable[Attempt]], links: Sequence[Link] = ()
+) -> Attempt:
+    """Make an attempt inside a span."""
+    headers = job.headers
+    span = _start_span_of(job, SpanKind.CLIENT, links)
     try:
-        outcome = await run(SpanWriter(sink, span))
-        return outcome
+        return await run(SpanWriter(sink, span))
     finally:
         job.headers = headers
-        span.set_attribute("wwwserve.executor", job.executor)
-        if report and span.is_recording():
-            span.set_attributes(_attributes_of(report(job)))
-        if job.tokens:
-            span.set_attribute("gen_ai.usage.output_tokens", job.tokens)
-        if outcome != SUCCESS:
-            span.set_attribute("error.type", outcome)
-            span.set_status(StatusCode.ERROR)
-        span.end()
+        _end_span(span, job, SUCCESS if job.attempt.is_served else job.attempt.outcome)
 
 
 def _attributes_of(report: dict[str, Any]) -> dict[str, Any]:
@@ -132,11 +144,24 @@ def _attributes_of(report: dict[str, Any]) -> dict[str, Any]:
 class TracedCompletionsHandler(CompletionsHandler):
     """Adds a span for each request of a client."""
 
-    async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response, client: str) -> str:
-        run = super()._serve
-        return await traced(
-            job, sink, SpanKind.SERVER, lambda writer: run(job, writer, response, client), report=self._status.requests.report_of
-        )
+    @cached_property
+    def _spans(self) -> dict[InFlightRequest, Span]:
+        return {}
+
+    def begin(self, job: InFlightRequest) -> None:
+        self._spans[job] = _start_span_of(job, SpanKind.SERVER)
+
+    def _end(self, outcome: RequestOutcome) -> RequestRecord:
+        record, job, request = super()._end(outcome), outcome.job, outcome.request
+        span = self._spans.pop(job) if job else _start_span(record.id, request.path, request.headers, "", SpanKind.SERVER)
+        if span.is_recording():
+            span.set_attributes(_attributes_of(self._status.requests.report(record)))
+        if outcome.response.status:
+            span.set_attribute("http.response.status_code", outcome.response.status)
+        if job and job.facts.stream and outcome.ttft_s is not None:
+            span.set_attribute("gen_ai.response.time_to_first_chunk", self._runner.clock.to_wall_seconds(outcome.ttft_s))
+        _end_span(span, job, outcome.result)
+        return record
 
 
 class TracedEngineClient(EngineClient):
@@ -144,8 +169,7 @@ class TracedEngineClient(EngineClient):
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         attempt = super().attempt
-        await traced(job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, now)))
-        return job.attempt
+        return await traced(job, sink, lambda writer: attempt(job, writer, now))
 
 
 class TracedDelegationClient(DelegationClient):
@@ -153,11 +177,4 @@ class TracedDelegationClient(DelegationClient):
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
         attempt = super().attempt
-        await traced(
-            job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, peer)), [Link(shared_context(job.id))]
-        )
-        return job.attempt
-
-
-async def _outcome(attempt: Awaitable[Attempt]) -> str:
-    return (await attempt).outcome
+        return await traced(job, sink, lambda writer: attempt(job, writer, peer), [Link(shared_context(job.id))])

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
@@ -19,6 +20,7 @@ from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTER
 from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Encoder, is_header
 from live_bridge.execution.job import ABANDONED_STARTS, NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.outcome import has_cost_no_work
 from live_bridge.execution.request import (
     ALL_USAGE,
     NO_USAGE,
@@ -112,6 +114,15 @@ class _Answers:
 class _Lengths:
     by_tier: list[_Answers] = field(default_factory=lambda: [_Answers() for _ in TIER_NAMES])
     prompts: PromptScale = field(default_factory=PromptScale)
+    counted_s: float = -math.inf  # when a prompt was last counted
+
+    def record_prompt(self, stated: int, counted: int, now: float) -> None:
+        self.prompts.record(stated, counted)
+        self.counted_s = now
+
+    def expect_prompt(self, stated: int, now: float) -> int:
+        counted = max(self.prompts.expect(stated), stated // 2)  # padding must not buy a discount
+        return counted if now - self.counted_s < _CORRECTION_S else min(counted, stated)
 
 
 _FLAGS = "needs_peer", "is_overflow", "wants_learned_quote", "doubts_forecast"
@@ -329,7 +340,7 @@ class DelegationServer:
         expected = lengths.by_tier[offer.tier].expect(offer.forecast_tokens, self._runner.clock.now())
         limit = context if NO_LIMIT in offer.fields else offer.max_tokens
         forecast = max(min(expected, limit), offer.forecast_tokens)
-        counted = max(lengths.prompts.expect(offer.prompt_tokens), offer.prompt_tokens // 2)  # padding must not buy a discount
+        counted = lengths.expect_prompt(offer.prompt_tokens, self._runner.clock.now())
         prompt = min(counted, context - 1)
         return prompt, min(forecast, context - prompt)
 
@@ -462,7 +473,7 @@ class DelegationServer:
             job.keep_alive = None
             lengths = self._lengths(message.sender)
             if job.prompt_tokens:
-                lengths.prompts.record(offer.prompt_tokens, job.prompt_tokens)
+                lengths.record_prompt(offer.prompt_tokens, job.prompt_tokens, self._runner.clock.now())
             if job.tokens:
                 lengths.by_tier[offer.tier].record(offer.forecast_tokens, job.tokens, self._runner.clock.now())
 
@@ -484,9 +495,24 @@ class DelegationServer:
             progress = Progress(job.prompt_tokens, job.attempt.reported_cached, job.tokens, job.attempt.is_complete)
             billed_micro = sale.settle(outcome, progress) if sale else None
             latency_s = runner.clock.now() - job.arrived_s
-            runner.dispatch(RequestFinished(job.id, is_answered, latency_s, job.tokens, billed_micro=billed_micro))
+            event = RequestFinished(job.id, is_answered, latency_s, job.tokens, billed_micro=billed_micro)
+            if not is_answered and job.attempts:
+                self._correct_demand(job, event)
+            runner.dispatch(event)
             if is_answered:
                 self._status.hosted(origin)
+
+    def _correct_demand(self, job: InFlightRequest, event: RequestFinished) -> None:
+        """Say how much work a request has caused that its origin has stopped, or that is at fault itself."""
+        time_scale = self._runner.clock.time_scale
+        is_invalid = not job.is_executing and best_error(job.attempts).is_about_request
+        if is_invalid and has_cost_no_work(job, time_scale):
+            event.is_void = True
+        elif job.facts.stream and not job.may_hide_tokens and (is_invalid or job.is_executing):
+            event.done_tokens = self._engine_client.engines.engine_of(job).progress.tokens(job)
+        elif is_invalid or job.is_executing:
+            steps = (time.monotonic() - job.attempt.started_s) * time_scale / self._runner.view.fastest_step_s(job.engine, "")
+            event.done_tokens = math.ceil(steps) * min(job.facts.choices, MOST_TOKENS)
 
     def _deliver(self, hold_id: str, digest: str) -> None:
         self._spawn(self._wallet.deliver(hold_id, digest))

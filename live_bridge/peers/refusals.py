@@ -22,6 +22,8 @@ SECOND_OPINION_S = 3.0
 """Wall-clock seconds that a request which seems invalid waits, in total, for further peers to accept it."""
 UNABLE_S, UNAVAILABLE_S = 300.0, 15.0
 """Wall-clock seconds for which a seller is asked last; the latter after one of those statuses."""
+BELIEVED_S = 600.0
+"""Wall-clock seconds after its latest answer in which a seller's refusal takes a request out of the demand."""
 _MAX_MODELS, _MAX_LIMITATIONS = 200, 64
 
 
@@ -68,6 +70,7 @@ class Refusals:
         self.health = Health()
         self._limitations: dict[str, deque[_Limitation]] = {}  # by model
         self._searches: WeakKeyDictionary[InFlightRequest, Search] = WeakKeyDictionary()
+        self._served_s: dict[str, float] = {}  # by seller
 
     def search(self, job: InFlightRequest) -> Search:
         if job not in self._searches:
@@ -78,8 +81,19 @@ class Refusals:
             self._searches[job] = Search(job.attempts, frozenset(avoided))
         return self._searches[job]
 
+    def is_confirmed(self, job: InFlightRequest) -> bool:
+        """Return whether an own engine, or a seller that serves other requests, has said that a request is invalid."""
+        since_s = time.monotonic() - BELIEVED_S
+        return any(
+            one.is_about_request and (not one.peer or self._served_s.get(one.peer, since_s) > since_s) for one in job.attempts
+        )
+
     def learn(self, job: InFlightRequest) -> None:
         """Remember which sellers have failed or refused a request that is now served."""
+        now_s = time.monotonic()
+        if job.executor not in self._served_s:
+            self._served_s = {peer: served_s for peer, served_s in self._served_s.items() if now_s - served_s < BELIEVED_S}
+        self._served_s[job.executor] = now_s
         errors = [one for one in job.attempts if one.peer and one.status and not one.is_request_fault]
         if not errors:
             return

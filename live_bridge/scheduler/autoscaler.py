@@ -201,9 +201,11 @@ class Autoscaler:
                 engine.node.keep_until_s = max(engine.node.keep_until_s, until_s)
                 self.propose(engine, reasons.NO_SELLER, now)
 
-    def record_arrival(self, able: Sequence[OwnEngine], request: Request) -> None:
+    def record_arrival(self, able: Sequence[OwnEngine], request: Request) -> FleetState | None:
+        """Return the fleet in whose demand the request counts."""
         if fleet := self.fleet_of(able):
             demand.record_arrival(fleet.demand, request)
+        return fleet
 
     def record_purchase(self, able: Sequence[OwnEngine], request: Request, tokens: int, bill_micro: int, now: float) -> None:
         """Hold a bill against the engine that could best have saved it: the running ones come first, then the next to start."""

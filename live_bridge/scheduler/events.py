@@ -55,6 +55,7 @@ class RequestArrived:
     is_counted: bool = False  # it arrives again, and has counted as demand before
     priced_prompt: int = 0  # the estimate from its bytes, which a fixed price covers; 0 = `prompt_tokens`
     has_limit: bool = True  # otherwise `max_tokens` only sets its price
+    is_too_long: bool = False  # for the own engines, by its estimate: it counts as demand only once it has ended otherwise
 
 
 class Details(NamedTuple):
@@ -237,6 +238,9 @@ class RequestFinished:
     prompt_tokens: int = 0  # as the engine has counted them; 0 = unknown
     arrives_again: bool = False  # so this is not its outcome
     is_outage: bool = False  # as in ExecutorFailed
+    is_excused: bool = False  # it is at fault itself, or its client has left in time: it is neither attained nor missed
+    is_void: bool = False  # it was refused without any work, so it is no demand
+    done_tokens: int | None = None  # of an answer that was stopped, of which no more is demand; None = its forecast stands
 
 
 @dataclass(slots=True)

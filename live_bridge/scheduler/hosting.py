@@ -4,11 +4,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler.demand_refunds import shape_of
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.tables import SELF, PeerTable
 from wwwserve.market import admission, capacity, protocol, provider, quotes
 from wwwserve.market.action import TIERS
-from wwwserve.market.queues import NONE, RESERVED, count_queued
+from wwwserve.market.queues import NONE, RESERVED, USER, count_queued
 
 
 class Hosting:
@@ -87,6 +88,8 @@ class Hosting:
         record.state = RESERVED
         self.income[r] = w.terms[0].judge_fee_micro if offer.is_vote else self.requests.price(r)
         protocol.take_work(w, SELF, r)
+        if record.kind == USER:
+            self.requests.refunds.charge_shape(offer.request, engine.index, node, record.tier, shape_of(record))
         if node.admission:
             admission.assess(w, SELF, record)
         count_queued(node, record, 1)
@@ -125,9 +128,12 @@ class Hosting:
         record.extra_samples = event.samples - 1
         engine.next_wake_s = 0.0
         if event.is_only_here or not self.own_engines.is_provider:  # a provider's policy decides what to run for other sales
-            self.autoscaler.record_arrival([engine], record)
+            fleet = self.autoscaler.record_arrival([engine], record)
+            if fleet:
+                self.requests.refunds.charge_fleet(event.request, fleet, record.tier, shape_of(record))
         self.own_engines.note_model(is_named=event.names_model)
         if event.is_only_here and self.own_engines.is_provider:  # its origin publishes only the demand for its own models
             provider.record_arrival(engine.node, record.prompt_tokens, record.forecast_tokens, record.tier)
+            self.requests.refunds.charge_origin(event.request, engine.index, engine.node, record.tier, shape_of(record))
         protocol.enqueue(engine.world, SELF, r, now, 1)
         return self.placement.settle(now) if engine.readiness(now) else []

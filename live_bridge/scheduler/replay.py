@@ -15,6 +15,15 @@ from live_bridge.deployment.version import Version
 from live_bridge.errors import UserError
 from live_bridge.former_names import former_arguments, upgrade_scheduler
 from live_bridge.scheduler.autoscaler import Autoscaler
+from live_bridge.scheduler.demand_refunds import (
+    Charge,
+    DemandRefunds,
+    FleetAccount,
+    OriginAccount,
+    SampleWeights,
+    Shape,
+    ShapeAccount,
+)
 from live_bridge.scheduler.duels import Duels
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
@@ -41,6 +50,7 @@ STATE = (
     *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
     *(OwnEngine, OwnEngines, Placement, Autoscaler, LimitsConfigured, FleetState),
     *(RequestTable, MarketRouter, PeerOnlyRouter, Hosting, Duels),
+    *(DemandRefunds, FleetAccount, OriginAccount, ShapeAccount, SampleWeights, Charge, Shape),
 )
 """Classes in the state of a scheduler, besides records."""
 
@@ -101,7 +111,9 @@ def _add_never_forwards(scheduler: Scheduler) -> None:
         engine.never_forwards = False
 
 
-def _add_handover(scheduler: Scheduler) -> None:
+def _add_handover_and_refunds(scheduler: Scheduler) -> None:
+    scheduler.requests.refunds = DemandRefunds()
+    scheduler.requests.uncounted = {}
     scheduler.autoscaler.limits.as_trained = scheduler.autoscaler.limits.formula_inside = False
     for engine in scheduler.engines:
         engine.node.as_trained = engine.node.formula_inside = engine.node.handed_over = engine.node.is_outside = 0
@@ -116,7 +128,7 @@ MIGRATIONS = {
     5: _name_parts_in_placement,
     6: _add_measured_load,
     7: _add_never_forwards,
-    8: _add_handover,
+    8: _add_handover_and_refunds,
 }
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)

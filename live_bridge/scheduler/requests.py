@@ -1,8 +1,10 @@
 """The slots of the requests that a scheduler has open, and the configuration that its parts share."""
 
 import math
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from live_bridge.scheduler.demand_refunds import DemandRefunds
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.tables import SELF, dequeue
 from wwwserve.former_names import grown_from
@@ -55,6 +57,8 @@ class RequestTable:
         self.priced_prompts: dict[int, int] = {}  # by slot; 0 = the record's
         self.patient: dict[int, None] = {}  # slots of own requests that are never late
         self.renew_s = math.inf  # when their deadlines are moved next
+        self.refunds = DemandRefunds()
+        self.uncounted: dict[str, Sequence[int]] = {}  # the able engines of requests that seem too long, by id
 
     def grow(self) -> None:
         """Add slots for requests and duels, and a message for each: a recovered engine may start all requests at once."""

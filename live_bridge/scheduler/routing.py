@@ -6,6 +6,7 @@ from itertools import islice
 
 from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler.demand_refunds import Shape, shape_of
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.tables import SELF, FairQueue, PeerTable, drop_late, push_fairly
@@ -51,28 +52,49 @@ class MarketRouter:
             # not what the client expects: a low number would get it more than its share
             self.shares[tier].arrive(r, event.client, size[0] + (event.sequences * self.answer_tokens[tier] or size[1]))
             record.key_requests = self.shares[tier].open_requests[event.client]
-        if event.is_counted:
-            protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
-            return self._queued(r, now)
-        if self.autoscaler.fleets:
-            self.autoscaler.record_arrival(self.own_engines.able(event.engines), record)
-        if self.own_engines.is_single:
-            self._record_demand(self.node, event)
-            protocol.receive_request(self.placement.choose(r, now).world, SELF, r, now)
-            return self._queued(r, now)
-        origin = self.own_engines.origin(self.own_engines.able(event.engines)).node
-        self._record_demand(origin, event)
-        capacity.record_shape(origin, record)
+        if event.is_too_long and not event.is_counted:
+            self.requests.uncounted[event.request] = event.engines
+        elif not event.is_counted:
+            self.count_demand(r, event.engines, is_received=self.own_engines.is_single)
+            if self.own_engines.is_single:
+                return self._receive(r, now)
         protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
         return self._queued(r, now)
 
-    def _record_demand(self, node: provider.Provider, event: on.RequestArrived) -> None:
+    @property
+    def _has_refunds(self) -> bool:
+        """The demand of a node with one fixed engine and no market starts no GPU."""
+        return self.own_engines.is_provider or not self.own_engines.is_plain
+
+    def _receive(self, r: int, now: float) -> list[on.Command]:
+        record = self.world.request[r]
+        shape = shape_of(record) if self._has_refunds else None
+        protocol.receive_request(self.placement.choose(r, now).world, SELF, r, now)
+        if shape:
+            self.requests.refunds.charge_shape(self.requests.ids[r], 0, self.node, record.tier, shape)
+        return self._queued(r, now)
+
+    def count_demand(self, r: int, engines: Sequence[int], *, is_received: bool = False) -> None:
+        """Count a request as demand for some engines; none = all. If `is_received`, the rule that routes it records its shape."""
+        record, own_engines = self.world.request[r], self.own_engines
+        fleet = self.autoscaler.record_arrival(own_engines.able(engines), record) if self.autoscaler.fleets else None
+        origin = own_engines.all[0] if own_engines.is_single else own_engines.origin(own_engines.able(engines))
+        node, tier = origin.node, record.tier
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
-        output = min(event.forecast_tokens, largest)
-        is_first = not (node.tier_rate[event.tier] or node.tier_arrivals[event.tier])
+        prompt, output = min(record.prompt_tokens, largest), min(record.forecast_tokens, largest)
+        is_first = not (node.tier_rate[tier] or node.tier_arrivals[tier])
         if is_first and self.autoscaler.limits.starts_warm:  # what was learned before a restart replaces the first guess
-            node.tier_output[event.tier] = float(output)
-        provider.record_arrival(node, min(event.prompt_tokens, largest), output, event.tier)
+            node.tier_output[tier] = float(output)
+        provider.record_arrival(node, prompt, output, tier)
+        if not is_received:
+            capacity.record_shape(node, record)
+        if self._has_refunds:
+            refunds, request, shape = self.requests.refunds, self.requests.ids[r], shape_of(record)
+            if fleet:
+                refunds.charge_fleet(request, fleet, tier, shape)
+            if not is_received:
+                refunds.charge_shape(request, origin.index, node, tier, shape)
+            refunds.charge_origin(request, origin.index, node, tier, Shape(prompt, 0.0, output, 0.0, 0.0))
 
     def quotes_received(self, r: int, costs: Sequence[float | None], now: float) -> list[on.Command]:
         record = self.world.request[r]

@@ -334,6 +334,7 @@ class Scheduler:
         if is_own and self.autoscaler.limits.make_or_buy:
             self._record_cost(r, event, now)
         self.market_router.correct_charges(r, event)
+        self._correct_demand(r, event, now)
         self.requests.remove(r)
         out: list[on.Command] = []
         if record.origin != SELF:
@@ -355,13 +356,28 @@ class Scheduler:
         elif not was_remote and node.queue_head != NONE:
             protocol.admit_to_engine(engine.world, SELF, now)
         counts_outcomes = self.autoscaler.limits.always_keeps_reserve or not self.own_engines.is_plain
-        if is_own and counts_outcomes and not event.arrives_again:
+        if is_own and counts_outcomes and not (event.arrives_again or event.is_excused):
             able = self.placement.counted_at.get(r) or self._router(r).able_engines(r)
             missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
             out += self.autoscaler.record_end(able, now - latency_s, now, missed=missed)
         self.peer_router.forget(r)
         self.requests.close(r)
         return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
+
+    def _correct_demand(self, r: int, event: on.RequestFinished, now: float) -> None:
+        """Leave in the demand what engines had to do. A request that was stopped for lack of capacity counts in full."""
+        if event.arrives_again:
+            return
+        engines = self.requests.uncounted.pop(event.request, None)
+        if engines is not None and not event.is_void:
+            self.market_router.count_demand(r, engines)
+        done_tokens = event.done_tokens
+        if done_tokens is not None:
+            record, engine = self.world.request[r], self.placement.engine_of(r)
+            is_waiting = record.state == RUNNING and not event.tokens and (engine.node.queued or engine.load.record.waiting)
+            if is_waiting or now > record.deadline_s:
+                done_tokens = None
+        self.requests.refunds.close(event.request, done_tokens, self.world.net[0].max_prompt, is_void=event.is_void)
 
     def _record_cost(self, r: int, event: on.RequestFinished, now: float) -> None:
         """Tell the make-or-buy limit who has made the answer to a local user, and at which price."""
@@ -380,6 +396,7 @@ class Scheduler:
         """Do the maintenance for `span_s` market seconds."""
         counted = {self.slots[request]: count for request, count in generated.items() if request in self.slots}
         out: list[on.Command] = []
+        self.requests.refunds.tick(span_s)
         for engine in self.engines:
             engine.tick(span_s, counted, now)
         changes = [protocol.before_tick(engine.world, SELF, now, span_s) for engine in self.engines if self.node.online == 1]

@@ -156,6 +156,11 @@ class Engine:
             self.running -= 1
             asyncio.get_running_loop().create_task(self._tell())
 
+    @property
+    def executions(self) -> int:
+        """The number of requests in `asked` that are no canaries of the node."""
+        return sum(b'"Hi"' not in request.body for request in self.asked)
+
     async def _tell(self) -> None:
         async with self._news:
             self._news.notify_all()

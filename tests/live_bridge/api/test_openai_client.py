@@ -176,4 +176,4 @@ async def test_a_client_that_leaves_or_is_failed_sees_what_it_would_see_at_the_e
             async with user_of(nodes.urls[at]) as user:
                 await leave(user, theirs)
                 await fail(user, theirs, far=at == 0)
-        assert len(mine.asked) == 2 + 3, "the 429 and 500 of the peer's own users, and what the peer has refused"
+        assert mine.executions == 2 + 3, "the 429 and 500 of the peer's own users, and what the peer has refused"

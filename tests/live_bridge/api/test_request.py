@@ -88,7 +88,7 @@ def test_a_service_tier_that_is_not_offered_is_served_as_the_nodes(named: str, t
 
     engine = engine_client_with(run)
     nobody = Mock()
-    gateway = CompletionsHandler(context(SETTINGS, runner=runner), engine, nobody, Mock(own={}))
+    gateway = CompletionsHandler(context(SETTINGS, runner=runner), engine, nobody, Mock(own={}, context=lambda _: 0))
     asyncio.run(gateway.answer(request({"prompt": "hi", "service_tier": named}), Mock()))
     assert tiers == [tier]
 
@@ -126,7 +126,9 @@ def test_a_request_that_is_cancelled_costs_what_was_streamed_or_all_that_it_rese
 
     async def scene() -> None:
         engine = engine_client_with(run)
-        gateway = CompletionsHandler(context(SETTINGS, runner=runner_of(scheduler())), engine, nobody, Mock(own={}))
+        gateway = CompletionsHandler(
+            context(SETTINGS, runner=runner_of(scheduler())), engine, nobody, Mock(own={}, context=lambda _: 0)
+        )
         asked = request({"prompt": "hi", "stream": stream, "max_tokens": 2000})
         task = asyncio.create_task(gateway.answer(asked, Mock(), user))
         await began.wait()
@@ -245,7 +247,9 @@ async def test_a_request_has_a_deadline_only_if_somebody_asked_for_one(settings:
     lines: list[Any] = []
     node = context(settings, runner=runner_of(scheduler(peers=()), write=lines.append))
     engine = engine_client_with(AsyncMock(side_effect=lambda job, *_: setattr(job.attempt, "outcome", "success")))
-    await CompletionsHandler(node, engine, Mock(), Mock(own={})).answer(request({"service_tier": tier}), Mock())
+    await CompletionsHandler(node, engine, Mock(), Mock(own={}, context=lambda _: 0)).answer(
+        request({"service_tier": tier}), Mock()
+    )
     assert RequestArrived(*lines[0][1][1:]).is_patient == is_patient
 
 

@@ -78,3 +78,12 @@ def test_fresh_keys_neither_fill_the_memory_nor_evict_the_mean_of_a_tier():
     for key in range(2 * MAX_CLASSES):
         sizes.expect(Source("m", 0, str(key)), 300, None)
     assert max(map(len, sizes.to_json())) == MAX_CLASSES and sizes.expect(CHAT, 300, None).answer == 8000
+
+
+def test_the_demand_is_known_though_every_client_stops_its_answer():
+    estimator = SizeEstimator()
+    size = estimator.expect(Source("m", 0, "app"), 100, None)
+    for _ in range(10):
+        estimator.record_closed(size, 300)
+    estimator.survey([(size, 150.0)] * 8)
+    assert not size.is_unknown

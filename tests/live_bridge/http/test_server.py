@@ -240,7 +240,8 @@ async def test_every_response_has_the_clients_own_id_for_its_request(sent, answe
         for name in (b"mine", b"caf\xe9"):
             found = await one.ask(line + b"\r\nX-Request-Id: " + name + b"\r\n" + rest)
             assert found.headers["x-request-id"] == name.decode("latin-1")
-        assert "x-request-id" not in (await one.ask(sent)).headers
+        answer = await one.ask(sent)
+        assert ("x-request-id" in answer.headers) == (answer.status >= 400)  # an error gets an id from the server
 
 
 ORIGIN = "https://chat.example.org"

@@ -63,7 +63,7 @@ class Node:
         return self
 
     def says(self, *keys):
-        report = self.log.report_of(self.job)
+        (report,) = self.log.find(self.job.id.encode())
         return tuple(report[key] for key in keys)
 
 

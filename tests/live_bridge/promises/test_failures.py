@@ -200,7 +200,7 @@ async def test_no_request_makes_a_node_take_healthy_peers_for_dead(tmp_path: Pat
         for engine in peers:
             engine.script = status(500)
         assert (await nodes.ask(0))[:2] == (500, TOLD)
-        assert len(first.asked) + len(second.asked) == 1 + EXECUTIONS
+        assert first.executions + second.executions == 1 + EXECUTIONS
         assert await nodes.metric(alive) == 2
 
         # as long as a user's request may be, with what a node writes before it longer than a peer takes
@@ -315,7 +315,7 @@ async def test_work_that_fails_at_a_peer_is_done_locally_and_runs_no_more_than_t
             mine.script = status(500)
             assert (await nodes.ask())[:2] == (500, TOLD)
             await nodes.know_each_other()
-        assert len(mine.asked) == len(theirs.asked) == 2 * len(FIRST_FAILS)
+        assert mine.executions == theirs.executions == 2 * len(FIRST_FAILS)
         await nodes.until(lambda: at_rest(nodes))
     assert {(paid_micro, tokens) for _, paid_micro, tokens, _ in holds(tmp_path / "n0" / "data")} == {(0, 0)}
 
