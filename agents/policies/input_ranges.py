@@ -23,7 +23,8 @@ _MIN_VARIATION_SAMPLES = 100_000
 
 def has_demand(observations: np.ndarray) -> np.ndarray:
     """Whether each row's provider is online, and it or its market has requests."""
-    return (observations[:, AT.online] > 0.0) & (observations[:, [AT.load_slow, AT.market_load]] > IDLE_LOAD).any(axis=1)
+    is_busy = (observations[:, [AT.load_slow, AT.market_load]] > IDLE_LOAD).any(axis=1)
+    return np.asarray(is_busy & (observations[:, AT.online] > 0.0))
 
 
 def with_variation(observations: np.ndarray, averages: np.ndarray, span_s: float) -> np.ndarray:
@@ -78,4 +79,4 @@ class RangeRecorder:
 
 
 def _bins(entries: np.ndarray) -> np.ndarray:
-    return np.rint(entries * _BINS).astype(np.intp).clip(0, _BINS)
+    return np.asarray(np.rint(entries * _BINS).clip(0, _BINS), np.intp)

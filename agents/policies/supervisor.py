@@ -103,7 +103,7 @@ def _with_price(levels: Actions, market: "BatchedMarket") -> Actions:
 
 
 def _runs(levels: Actions, is_on: np.ndarray) -> np.ndarray:
-    return np.where(is_on, levels[:, COMMIT] != RELEASE, levels[:, COMMIT] == START)
+    return np.asarray(np.where(is_on, levels[:, COMMIT] != RELEASE, levels[:, COMMIT] == START))
 
 
 def _is_masked(policy: Policy, levels: Actions, is_on: np.ndarray) -> np.ndarray:

@@ -31,7 +31,7 @@ class Leads:
 
     def metrics(self) -> dict[str, float]:
         """Return what the tracker logs."""
-        points = {}
+        points: dict[str, float] = {}
         for name, comparison in ("as_trained", self.as_trained), ("without_limits", self.unlimited):
             lead = comparison.lead
             points |= {f"eval/lead_{name}": lead.point, f"eval/lead_{name}_low": lead.low, f"eval/lead_{name}_high": lead.high}
