@@ -173,6 +173,7 @@ def _judge(new: Any, self: Any, core: Any, host: Any, relay: Any, identity: Any,
 
 def _periodic(new: Any, self: Any, core: Any, policy_runner: Any, engines: Any, metrics: Any, decided: Any) -> None:
     status = SimpleNamespace(decided=decided, policy_watch=SimpleNamespace(record=lambda *_: None))
+    status.handover = SimpleNamespace(update=lambda: None)
     node = _context({"engine.learn_profile": False}, runner=core, policy_runner=policy_runner, metrics=metrics, status=status)
     node.directory = SimpleNamespace(models_of=lambda _: {})  # any peer may serve any model
     new(self, node, engines)

@@ -131,5 +131,6 @@ async def _attempt(client: EngineClient, job: InFlightRequest, request: Request,
         attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR, f"engine: {error}")
     if attempt.failure is None:
         attempt.outcome = SUCCESS
+    engine.record_speed(job)
     client.engines.record(attempt, engine)
     return attempt
