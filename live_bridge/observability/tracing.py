@@ -21,7 +21,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.engine.client import EngineClient
-from live_bridge.execution.attempt import SUCCESS, Attempt
+from live_bridge.execution.attempt import CANCELLED, SUCCESS, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import RequestRecord
@@ -120,16 +120,22 @@ def _end_span(span: Span, job: InFlightRequest | None, outcome: str) -> None:
 
 
 async def traced(
-    job: InFlightRequest, sink: ResponseWriter, run: Callable[[ResponseWriter], Awaitable[Attempt]], links: Sequence[Link] = ()
-) -> Attempt:
-    """Make an attempt inside a span."""
+    job: InFlightRequest,
+    sink: ResponseWriter,
+    kind: SpanKind,
+    run: Callable[[ResponseWriter], Awaitable[str]],
+    links: Sequence[Link] = (),
+) -> str:
+    """Run an execution inside a span; return its outcome. Meanwhile the headers of `job` name the span as parent."""
     headers = job.headers
-    span = _start_span_of(job, SpanKind.CLIENT, links)
+    span = _start_span_of(job, kind, links)
+    outcome = CANCELLED
     try:
-        return await run(SpanWriter(sink, span))
+        outcome = await run(SpanWriter(sink, span))
+        return outcome
     finally:
         job.headers = headers
-        _end_span(span, job, SUCCESS if job.attempt.is_served else job.attempt.outcome)
+        _end_span(span, job, SUCCESS if job.attempt.is_served else outcome)
 
 
 def _attributes_of(report: dict[str, Any]) -> dict[str, Any]:
@@ -169,7 +175,8 @@ class TracedEngineClient(EngineClient):
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         attempt = super().attempt
-        return await traced(job, sink, lambda writer: attempt(job, writer, now))
+        await traced(job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, now)))
+        return job.attempt
 
 
 class TracedDelegationClient(DelegationClient):
@@ -177,4 +184,11 @@ class TracedDelegationClient(DelegationClient):
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
         attempt = super().attempt
-        return await traced(job, sink, lambda writer: attempt(job, writer, peer), [Link(shared_context(job.id))])
+        await traced(
+            job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, peer)), [Link(shared_context(job.id))]
+        )
+        return job.attempt
+
+
+async def _outcome(attempt: Awaitable[Attempt]) -> str:
+    return (await attempt).outcome

@@ -5,8 +5,8 @@ closed streams can hide the load of other requests.
 """
 
 import math
-from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from dataclasses import astuple, dataclass, field, replace
+from typing import Any
 
 from wwwserve.market import capacity, provider
 from wwwserve.market.autoscaler.demand import FAST_S
@@ -17,7 +17,8 @@ _MAX_WEIGHT = 1.0 - 1e-9
 _ONLY_SAMPLE = 1.0 - 1e-6
 
 
-class Shape(NamedTuple):
+@dataclass(slots=True)
+class Shape:
     """What `capacity.record_shape` takes from a request."""
 
     prompt: float
@@ -40,7 +41,7 @@ class SampleWeights:
 
     def add(self, weight: float) -> float:
         """Note a sample that has just got this weight; return its mark."""
-        self.log_total -= math.log1p(-min(weight, _MAX_WEIGHT))
+        self.log_total -= math.log1p(-_MAX_WEIGHT * weight)
         return self.log_total + math.log(weight)
 
     def remove(self, mark: float) -> float:
@@ -87,7 +88,8 @@ class DemandAccount:
         raise NotImplementedError
 
 
-class Charge(NamedTuple):
+@dataclass(slots=True)
+class Charge:
     """What one request has added to one account."""
 
     account: DemandAccount
@@ -102,20 +104,20 @@ class ShapeAccount(DemandAccount):
     def charge(self, shape: Shape) -> Charge:
         record, tier = self.record, self.tier
         weight = 1.0 / record.shape_count[tier]
-        discount = self.discount(shape.output)
+        discount = self.discount(shape.output) if self.unused_tokens else 0.0
         if discount:
             output = shape.output - discount
             budget_s = min(shape.budget_s, capacity.BUDGET * shape.tpot_slo_s * output or math.inf)
             record.shape_output[tier] -= weight * discount
             record.shape_budget_s[tier] -= weight * (shape.budget_s - budget_s)
-            shape = shape._replace(output=output, budget_s=budget_s)
+            shape = replace(shape, output=output, budget_s=budget_s)
         return Charge(self, shape, discount, (self.weights.add(weight),))
 
     def remove(self, charge: Charge) -> None:
         record, tier = self.record, self.tier
         weight = self.weights.remove(charge.marks[0])
         means = record.shape_prompt, record.shape_shared, record.shape_output, record.shape_budget_s
-        for mean, sample in zip(means, charge.shape, strict=False):
+        for mean, sample in zip(means, astuple(charge.shape), strict=False):
             mean[tier] = _without(mean[tier], sample, weight)
         if weight >= _ONLY_SAMPLE:
             record.shape_count[tier] = 0
@@ -143,11 +145,11 @@ class OriginAccount(DemandAccount):
 
     def charge(self, shape: Shape) -> Charge:
         node, weight = self.record, provider.EMA_WEIGHT
-        discount = self.discount(shape.output)
+        discount = self.discount(shape.output) if self.unused_tokens else 0.0
         if discount:
             node.tier_output[self.tier] -= weight * discount
             node.mean_forecast -= weight * discount
-            shape = shape._replace(output=shape.output - discount)
+            shape = replace(shape, output=shape.output - discount)
         return Charge(self, shape, discount, (self.weights.add(weight), self.all_tiers.add(weight)))
 
     def remove(self, charge: Charge) -> None:

@@ -49,6 +49,7 @@ ROWS = {
     "refused by the engine": Row("rejected", 400, NO_DEMAND, "abandoned"),
     "own fault": Row("rejected", 500, NO_DEMAND, "abandoned"),
     "failed by the engine": Row("failed", 500, FORECAST, "missed"),
+    "lack of capacity": Row("overloaded", 429, FORECAST, "missed"),
     "late": Row("success", 200, FORECAST, "missed", teaches=True),
 }
 
@@ -84,7 +85,7 @@ class Site:
     async def answer(self, request, response):
         body = json.loads(request.body)
         is_canary = "user" not in body
-        if self.row == "failed by the engine" or (self.row in ("own fault", "refused by the engine") and not is_canary):
+        if ROWS[self.row].status >= 400 and not (is_canary and self.row == "own fault"):
             status = ROWS[self.row].status
             response.send(status, JSON, json.dumps({"error": {"message": "no", "code": status}}).encode())
             return
