@@ -17,6 +17,8 @@ VARIATION = Feature("demand_variation", "mean distance of the entry `trend` from
 """The course of the load, which no single observation shows. Cards list it among their ranges."""
 _VARIATION_S, _MIN_VARIATION_WEIGHT = 600.0, 0.4
 """Time constant of its average, and the weight that this has after five minutes."""
+_VARIATION_TAIL = 0.01
+"""Its lowest values are of young averages, and too brief for a warning."""
 _MIN_VARIATION_SAMPLES = 100_000
 """Successive samples are alike, so it takes about a hundred episodes to find the calmest."""
 
@@ -74,7 +76,8 @@ class RangeRecorder:
         names = (*self._names, VARIATION.name) if self.counts[-1].sum() >= _MIN_VARIATION_SAMPLES else self._names
         counts = self.counts[: len(names)]
         shares = counts.cumsum(axis=1) / counts.sum(axis=1, keepdims=True)
-        lows, highs = ((shares > share).argmax(axis=1) / _BINS for share in (_TAIL, 1.0 - _TAIL))
+        tails = np.array([[_VARIATION_TAIL if name == VARIATION.name else _TAIL] for name in names])
+        lows, highs = ((shares > share).argmax(axis=1) / _BINS for share in (tails, 1.0 - tails))
         return {name: (float(low), float(high)) for name, low, high in zip(names, lows, highs, strict=True)}
 
 
