@@ -13,6 +13,8 @@ from live_bridge.execution.attempt import NO_ROUTE, Attempt, Failure
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import MAX_FEATURES, PATHS, TOKENIZING, features_of, has_remote_media
 from live_bridge.execution.retry import RetryBudget
+from live_bridge.http.server import MAX_ID_BYTES, log_ids
+from live_bridge.http.types import header_of
 from live_bridge.observability.faults import RECENT_S
 from live_bridge.scheduler.events import EngineAvoided
 
@@ -90,7 +92,7 @@ class Failover:
             for fault in _faults_for(job, server):
                 if job.path == fault.path or job.path not in TOKENIZING:
                     server.faults.remove(fault)
-                    LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path})
+                    LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path} | _ids_of(job))
         errors = {attempt.executor: attempt for attempt in job.attempts if attempt.failure}
         for engine in pool.listed:
             if (error := errors.get(engine.index)) and _proves_fault(job, error, engine, server):
@@ -110,10 +112,14 @@ class Failover:
                 return
             engine.faults = [*engine.faults, fault][-_MAX_FAULTS:]
             details = {"engine": engine.label, "url": engine.root, "status": error.status, "path": job.path, "model": fault.model}
-            LOG.warning("the engine has failed a request that a retry has served", extra=details)
+            LOG.warning("the engine has failed a request that a retry has served", extra=details | _ids_of(job))
         self._avoid(engine, fault)
 
     def _avoid(self, engine: EngineMonitor, fault: EngineFault) -> None:
         fault.seen_s = time.monotonic()
         if not fault.features:
             self.runner.dispatch(EngineAvoided(engine.index, AVOID_S * self.runner.clock.time_scale))
+
+
+def _ids_of(job: InFlightRequest) -> dict[str, str | None]:
+    return log_ids(job.id, (header_of(job.headers, b"x-request-id") or job.engines_id or b"")[:MAX_ID_BYTES])

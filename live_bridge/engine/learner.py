@@ -27,7 +27,7 @@ from live_bridge.engine.speed import (
     START,
     WHOLE,
     Floats,
-    Served,
+    Measured,
     Surprise,
     Timeline,
     as_rows,
@@ -156,7 +156,7 @@ class ProfileLearner:
     def _rows(self, engine: EngineMonitor, now: float) -> Floats:
         """Return the ended and the running requests, with the cache hits that only the engine's metrics show."""
         scale = prompt_scale(self._runner.view.engine(engine.index).node) if engine.executions else 1.0
-        running: list[Served] = []
+        running: list[Measured] = []
         for job, one in engine.executions.items():
             size = round(scale * job.expected_prompt), engine.progress.tokens(job)
             cached, is_assumed = engine.cached_tokens(job, size[0])
@@ -164,7 +164,7 @@ class ProfileLearner:
                 is_assumed and not cached and not one.start_s <= self._hits.read_s < math.inf
             ):  # neither usage nor metrics have told yet
                 cached = round(engine.hit_share * size[0])
-            served = Served(one.start_s, now, *size, False, engine.first_token_s(job), cached, is_assumed)
+            served = Measured(one.start_s, now, *size, False, engine.first_token_s(job), cached, is_assumed)
             running += served.split(job.facts.choices, job.samples)
         rows = as_rows([*engine.served, *running])
         self._hits.attribute(rows)

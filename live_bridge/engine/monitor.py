@@ -18,7 +18,7 @@ from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_ad
 from live_bridge.engine.cache_hits import cached_part
 from live_bridge.engine.progress import StreamProgress
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
-from live_bridge.engine.speed import Served
+from live_bridge.engine.speed import Measured
 from live_bridge.errors import UserError
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED
 from live_bridge.execution.job import InFlightRequest
@@ -131,7 +131,7 @@ class EngineMonitor:
         """Requests of this node that were sent to it."""
         self.executions: dict[InFlightRequest, Execution] = {}
         """Requests that it is executing, and their tasks."""
-        self.served: deque[Served] = deque(maxlen=_REMEMBERED)
+        self.served: deque[Measured] = deque(maxlen=_REMEMBERED)
         self.hit_share = 0.0
         """Share of its latest prompts' tokens that were cached."""
         self._reports_hits = False  # its `usage` has shown one, so a 0 there is no placeholder
@@ -287,7 +287,7 @@ class EngineMonitor:
         prompt = attempt.prompt_tokens or job.expected_prompt
         output, is_exact = self._output_tokens(job)
         is_whole = attempt.is_served or (attempt.outcome == CANCELLED and output > 0)
-        served = Served(
+        served = Measured(
             start_s, now, prompt, output, is_whole, self.first_token_s(job), *self.cached_tokens(job, prompt), not is_exact
         )
         self.served.extend(served.split(facts.choices, job.samples))

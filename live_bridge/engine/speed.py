@@ -50,10 +50,22 @@ class Served(NamedTuple):
     is_whole: bool  # its time is that of its tokens
     first_s: float = 0.0  # time of the first token of a stream; 0 = unknown
     cached_tokens: int = 0  # reported or believed to need no prefill
+
+
+class Measured(NamedTuple):
+    """As Served, with how far it can be believed. That tuple is released, so it cannot gain these fields."""
+
+    start_s: float
+    end_s: float
+    prompt_tokens: int
+    output_tokens: int
+    is_whole: bool
+    first_s: float = 0.0
+    cached_tokens: int = 0
     is_cache_assumed: bool = False  # `cached_tokens` are those of the turn before, which the engine may have dropped
     is_rough: bool = False  # its steps are estimated, so it teaches only where no exact answer does
 
-    def split(self, choices: int, samples: int) -> list["Served"]:
+    def split(self, choices: int, samples: int) -> list["Measured"]:
         """Return one for each sequence that the engine runs; the `samples` of a prompt share its prefill.
 
         Only the last prompt has the time of the whole request, so the others count as load.
@@ -69,14 +81,19 @@ class Served(NamedTuple):
         return sequences
 
 
-START, END, PROMPT, OUTPUT, WHOLE, FIRST, CACHED, CACHE_ASSUMED, ROUGH = range(len(Served._fields))
+START, END, PROMPT, OUTPUT, WHOLE, FIRST, CACHED, CACHE_ASSUMED, ROUGH = range(len(Measured._fields))
 """The columns of `as_rows`."""
 
 
-def as_rows(served: Sequence[Served] | Floats) -> Floats:
-    """Return an array with the columns of Served, in the order of starts."""
-    values = served.copy() if isinstance(served, np.ndarray) else np.fromiter(chain.from_iterable(served), np.float64)
-    rows = values.reshape(-1, len(Served._fields))
+def as_rows(served: Sequence[Served | Measured] | Floats) -> Floats:
+    """Return an array with the columns of Measured, in the order of starts."""
+    if isinstance(served, np.ndarray):
+        values = np.pad(served, ((0, 0), (0, len(Measured._fields) - served.shape[1])))
+    else:
+        values = np.fromiter(
+            chain.from_iterable(one if isinstance(one, Measured) else Measured(*one) for one in served), np.float64
+        )
+    rows = values.reshape(-1, len(Measured._fields))
     rows[:, CACHED] = np.minimum(rows[:, CACHED], rows[:, PROMPT])
     return rows[np.argsort(rows[:, 0], kind="stable")]
 
@@ -133,7 +150,7 @@ def since_change(surprises: Sequence[Surprise]) -> list[Surprise]:
     return []
 
 
-def fit(guess: EngineProfile, served: Sequence[Served] | Floats, since_s: float = -np.inf) -> EngineProfile | None:
+def fit(guess: EngineProfile, served: Sequence[Served | Measured] | Floats, since_s: float = -np.inf) -> EngineProfile | None:
     """Return `guess` with the costs that explain `served` best, and their median `error`; None without a complete answer.
 
     since_s   requests that started earlier only count as load on the others

@@ -11,7 +11,7 @@ from live_bridge.clock import Clock
 from live_bridge.engine.adapters import ADAPTERS, EngineLoad
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.sampler import ProgressSampler
-from live_bridge.engine.speed import Served
+from live_bridge.engine.speed import Measured
 from live_bridge.execution.answer_events import AnswerEvents
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import MESSAGES, RESPONSES, parse_request
@@ -111,7 +111,7 @@ def test_the_metrics_count_sequences_and_not_requests():
 
 
 def test_choices_load_the_engine_side_by_side_and_share_their_prefill():
-    sequences = Served(0.0, 1.0, 200, 40, False).split(choices=4, samples=2)
+    sequences = Measured(0.0, 1.0, 200, 40, False).split(choices=4, samples=2)
     assert [(one.prompt_tokens, one.cached_tokens, one.output_tokens) for one in sequences] == [(100, 0, 10), (100, 100, 10)] * 2
 
 

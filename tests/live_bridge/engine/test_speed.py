@@ -13,7 +13,7 @@ from live_bridge.config import load_profile, node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.learner import FILE, RELEASED_TRIAL_S, RIVAL_TRIAL_S, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.speed import Served, fit
+from live_bridge.engine.speed import Measured, Served, fit
 from live_bridge.execution.attempt import CANCELLED, SUCCESS, Attempt
 from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.schedulers import runner_of, scheduler
@@ -159,7 +159,7 @@ class Followed:
             is_assumed = "conversation" in told_by
             hits = cached + dropped if is_assumed else cached * ("usage" in told_by)
             details = streamed * (start_s + slowdown * first_s), hits, is_assumed, is_rough
-            self.engine.served.append(Served(start_s, self.now_s, prompt, 200, True, *details))
+            self.engine.served.append(Measured(start_s, self.now_s, prompt, 200, True, *details))
             await self.idle(0.5)
 
 
