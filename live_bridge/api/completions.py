@@ -135,8 +135,8 @@ class CompletionsHandler:
             self._metrics.http_error(error.code)
             if facts and error.status in (402, 503):
                 self._errors.record_cause(facts, str(error))
-            self.end_refused(request, response, user, facts, error.status, error.code)
             send_error(response, error.status, str(error), error.code, [(b"retry-after", b"1")] if error.status == 503 else None)
+            self.end_refused(request, response, user, facts, error.status, error.code)
             return
         runner, bucket = self._runner, user.tokens if user and job.path not in TOKENIZING else None
         if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):

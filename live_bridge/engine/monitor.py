@@ -278,7 +278,7 @@ class EngineMonitor:
     def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
         """Remember the time and size of an attempt that has just ended. `start_s` is when it was sent, if not at its beginning."""
         attempt, facts, now = job.attempt, job.facts, self._clock.now()
-        if attempt.outcome in (REJECTED, FAILED_BEFORE_OUTPUT) or job.path not in ROUTES:
+        if attempt.outcome in (REJECTED, FAILED_BEFORE_OUTPUT) or job.path not in ROUTES or job.path in TOKENIZING:
             return
         if start_s is None:
             start_s = now - (time.monotonic() - attempt.started_s) * self._clock.time_scale
@@ -301,7 +301,7 @@ class EngineMonitor:
             return (self.progress.tokens(job) if job.facts.stream else attempt.tokens), False
         if attempt.tokens:  # several choices take as long as the longest, which is known only if all have reached the limit
             return attempt.tokens, job.facts.choices == 1 or (job.has_limit and attempt.tokens >= job.facts.most)
-        if job.path in TOKENIZING or job.facts.needs_store:  # the model does not run, or runs in the background
+        if job.facts.needs_store:  # it may run in the background
             return 0, False
         if job.path == EMBEDDINGS or job.path in READING or (attempt.prompt_tokens and not attempt.text_tokens):
             return job.facts.choices, attempt.prompt_tokens > 0

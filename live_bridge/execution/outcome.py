@@ -33,7 +33,8 @@ class RequestOutcome:
 def is_own_fault(job: InFlightRequest | None, result: str) -> bool:
     """Return whether a request is itself to blame for its error. A seller cannot say so of an answer that it has begun."""
     if result == INTERRUPTED and job:
-        return job.attempt.is_about_request and not job.attempt.peer
+        broken = next((one for one in job.attempts if one.is_answered), None)  # later attempts only try to resume it
+        return broken is not None and broken.is_about_request and not broken.peer
     return result == REJECTED
 
 

@@ -20,6 +20,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from live_bridge.config import node_settings
 from live_bridge.engine import client as engine_client
 from live_bridge.execution import outcome, retry
+from live_bridge.execution.attempt import INTERRUPTED, Failure
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RequestInfo
 from live_bridge.http.client import HttpClient
 from live_bridge.node import Node
 from live_bridge.observability import tracing
@@ -310,3 +313,29 @@ async def test_an_engine_that_fails_everything_gets_one_canary(tmp_path):
             await ask(own, own, CHAT, stream=False, name="")
         canaries = len(own.engines[0].asked) - own.engines[0].executions
         assert 1 <= canaries <= 1 + own.node.clock.now() // engine_client.CANARY_PAUSE_S
+
+
+@pytest.mark.parametrize(("failure", "is_own_fault"), [(Failure.ERROR, False), (Failure.INVALID, True)])
+def test_a_refused_resumption_does_not_excuse_the_engine_that_broke_the_stream(failure, is_own_fault):
+    job = InFlightRequest("a", CHAT, [], b"{}", RequestInfo(PROMPT, ANSWER, True, "m", ANSWER, 0), 0.0)
+    job.begin_attempt(0).is_answered = True
+    job.attempt.fail(failure)
+    job.begin_attempt(1).fail(Failure.INVALID, status=400)
+    assert outcome.is_own_fault(job, INTERRUPTED) == is_own_fault
+
+
+async def test_the_span_of_a_bad_request_has_its_status(tmp_path, spans):
+    async with site(tmp_path) as own:
+        spans.clear()
+        headers = [(b"x-api-key", b"ample"), (b"x-expected-output-tokens", b"many")]
+        with await own.client.request("POST", own.url + TEXT, headers, b'{"prompt": "hi"}') as reply:
+            (span,) = await until(spans.get_finished_spans)
+            assert span.attributes["http.response.status_code"] == reply.status == 400
+
+
+async def test_tokenizing_is_no_work_of_the_engine(tmp_path):
+    async with site(tmp_path) as own:
+        before = own.measurements()
+        await ask(own, own, "/tokenize", stream=False, name="count")
+        await until(lambda: own.node.node_status.requests.find(b"count"))
+        assert own.measurements() == before
