@@ -61,8 +61,8 @@ def code_fingerprint() -> str:
     return fingerprint("benchmarks.quote.nodes:play", str(ROOT / "conf/live/node.yaml"), scenario(SCENARIO))
 
 
-def play(nodes: int, horizon_s: int, seed: int, policies: list[str], *, schedulers: bool) -> dict[str, Any]:
-    config = config_of(policies, nodes, horizon_s, seed)
+def play(nodes: int, horizon_s: int, seed: int, policies: list[str], *, schedulers: bool, as_trained: bool = False) -> dict[str, Any]:
+    config = config_of(policies, nodes, horizon_s, seed, *(["env.limits.as_trained=true"] if as_trained else []))
     simulate = cache(partial(config.simulate, policies, REPLAYS))
 
     def run(index: int) -> dict[str, Any]:
@@ -116,6 +116,7 @@ def main() -> None:
     add("--nodes", type=int, nargs="+", default=[4], choices=range(4, 13), metavar="N", help="4 to 12, in turn (default: 4)")
     add("--horizon-s", type=int, default=2400, metavar="S", help="of an episode (default: %(default)s)")
     add("--schedulers", action="store_true", help="run only the nodes' schedulers, which is much faster")
+    add("--as-trained", action="store_true", help="serve all policies as trained")
     args = parser.parse_args()
     if args.episodes < 1:
         parser.error(f"--episodes must be >= 1, got {args.episodes}")
@@ -124,7 +125,8 @@ def main() -> None:
     try:
         policies = cluster_config.policies(args.policies)
         cases = zip(cycle(args.nodes), range(FIRST_SEED, FIRST_SEED + count))
-        results["episodes"] = [play(nodes, horizon_s, seed, policies, schedulers=args.schedulers) for nodes, seed in cases]
+        options = {"schedulers": args.schedulers, "as_trained": args.as_trained}
+        results["episodes"] = [play(nodes, horizon_s, seed, policies, **options) for nodes, seed in cases]
     except (ConfigError, UserError) as error:
         parser.exit(2, f"{error}\n")
     if args.json:
