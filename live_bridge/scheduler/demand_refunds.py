@@ -15,6 +15,8 @@ from wwwserve.market.queues import Request
 
 _MAX_WEIGHT = 1.0 - 1e-9
 _ONLY_SAMPLE = 1.0 - 1e-6
+_MAX_LOG_GAIN = math.log(1e4)
+"""Removals scale up what remains of an average, and its rounding errors too. Beyond this factor, a sample stays."""
 
 
 @dataclass(slots=True)
@@ -38,16 +40,22 @@ class SampleWeights:
     """Follows the weights of the samples in a moving average, so that one can be removed after others have come."""
 
     log_total: float = 0.0
+    log_peak: float = 0.0
 
     def add(self, weight: float) -> float:
         """Note a sample that has just got this weight; return its mark."""
         self.log_total -= math.log1p(-_MAX_WEIGHT * weight)
+        self.log_peak = max(self.log_peak, self.log_total)
         return self.log_total + math.log(weight)
 
     def remove(self, mark: float) -> float:
-        """Return the weight that a sample has now, and share it out among the others."""
+        """Return the weight that a sample has now, and share it out among the others; 0 if it must stay."""
         weight = min(math.exp(min(mark - self.log_total, 0.0)), _MAX_WEIGHT)
-        self.log_total += math.log1p(-weight)
+        if weight < _ONLY_SAMPLE:
+            log_rest = self.log_total + math.log1p(-weight)
+            if log_rest < self.log_peak - _MAX_LOG_GAIN:
+                return 0.0
+            self.log_total = log_rest
         return weight
 
 

@@ -133,3 +133,13 @@ def test_an_open_charge_survives_in_the_header_of_an_event_log():
     node.scheduler = load(json.loads(json.dumps(dump(node.scheduler))), STATE)
     node.end(request, is_void=True)
     assert node.shape == pytest.approx(CHAT)
+
+
+def test_a_burst_of_refused_requests_leaves_sizes_that_requests_had():
+    node = Node()
+    for _ in range(100):
+        node.second()
+    for request in reversed([node.arrive(2 * CHAT[0], 2 * CHAT[1]) for _ in range(1000)]):
+        node.end(request, is_void=True)
+    node.second()
+    assert all(0.99 * usual < mean < 2.01 * usual for mean, usual in zip(node.shape, CHAT, strict=True))
