@@ -61,7 +61,9 @@ def code_fingerprint() -> str:
     return fingerprint("benchmarks.quote.nodes:play", str(ROOT / "conf/live/node.yaml"), scenario(SCENARIO))
 
 
-def play(nodes: int, horizon_s: int, seed: int, policies: list[str], *, schedulers: bool, as_trained: bool = False) -> dict[str, Any]:
+def play(
+    nodes: int, horizon_s: int, seed: int, policies: list[str], *, schedulers: bool, as_trained: bool = False
+) -> dict[str, Any]:
     config = config_of(policies, nodes, horizon_s, seed, *(["env.limits.as_trained=true"] if as_trained else []))
     simulate = cache(partial(config.simulate, policies, REPLAYS))
 
