@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
 from types import SimpleNamespace
 from typing import Any, get_args
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, load_terms, node_settings
@@ -107,7 +107,7 @@ def engine_client_with(answer):
         return job.attempt
 
     monitor = EngineMonitor(Mock(), "http://engine", "vllm", Clock(), 1.0, 5.0, [], Mock())
-    return Mock(attempt=attempt, engines=EnginePool([monitor]), adapter=monitor.adapter)
+    return Mock(attempt=attempt, engines=EnginePool([monitor]), adapter=monitor.adapter, is_at_fault=AsyncMock(return_value=False))
 
 
 class ReserveNode:
