@@ -100,6 +100,7 @@ METRICS: dict[str, Metric] = {
 RELATIVE = ("price_of_anarchy", "score")
 """Those that a policy has only beside others."""
 BUYER_METRICS = ("profit", "consumer_surplus", "demand_served", "total_surplus")
+AS_TRAINED_METRICS = ("handed_over_share", "overridden_share")
 
 TRAINING_METRICS: dict[str, Metric] = {
     "agent_steps": Metric("steps", "decisions of all providers so far: the x axis of every training curve", "neither"),

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from wwwserve.agents.evaluation.episodes import check_tables
-from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
+from wwwserve.agents.evaluation.metrics import AS_TRAINED_METRICS, BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.training.derived_defaults import defaults_in, derive
 from wwwserve.agents.training.readings import restore_readers
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
@@ -147,6 +147,8 @@ class RunConfig(RunSettings):
     def _measures(self, metric: str) -> bool:
         if metric in {"gpu_cost", "engine_starts"}:
             return bool(self.market.elastic)
+        if metric in AS_TRAINED_METRICS:
+            return self.env.limits.as_trained
         if metric in BUYER_METRICS:
             return self.env.buyers is not None
         return self.env.has_sessions if metric == "cache_hit_rate" else metric not in RELATIVE

@@ -387,8 +387,8 @@ class CompletionsHandler:
         self._status.ended(
             result, latency_s, tier, executor, outcome.model, tokens, is_slow=outcome.is_slow, is_own_fault=is_at_fault
         )
-        used = None  # a request that was not admitted may not name any model
-        if job or result != REJECTED:
+        used = None
+        if job or outcome.response.status != 404:  # a request for an unknown model is no use of another one
             used = Usage(outcome.key, outcome.model, outcome.prompt_tokens, tokens, executor not in ("", self._runner.me))
         slo_s = 0.0 if outcome.is_slow else self._runner.config.slo_s[tier]
         stream = job is not None and job.facts.stream

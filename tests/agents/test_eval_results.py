@@ -12,7 +12,7 @@ from rich.console import Console
 from stand_ins import SmallMarket
 
 from wwwserve.agents.evaluation.evaluate import evaluate
-from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, PROTOCOL_VERSION, RELATIVE
+from wwwserve.agents.evaluation.metrics import AS_TRAINED_METRICS, BUYER_METRICS, METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.results import SHOWN, Evaluation, ResultsTable, marl_eval, to_json
 from wwwserve.agents.policies.export import add_scores
 from wwwserve.agents.policies.policy import load
@@ -36,6 +36,7 @@ def test_the_json_has_every_metric_of_every_policy_and_seed(evaluation: Evaluati
         assert set(policy["per_seed"]) == set(METRICS) - {
             *RELATIVE,
             *BUYER_METRICS,
+            *AS_TRAINED_METRICS,
             "price",
             "worst_provider_reward",
             "best_provider_reward",

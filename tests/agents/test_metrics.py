@@ -83,9 +83,11 @@ def test_every_measured_name_is_in_the_dictionary() -> None:
     )
     trade = metrics.measure_trade({"sales": [1, 3], "revenue": [0.5, 0.5]}, np.array([2.0, -1.0]))
     assert trade == {"price": 0.25, "worst_provider_reward": -1.0, "best_provider_reward": 2.0}
-    assert names | set(trade) | set(metrics.measure_engines({})) | {*metrics.RELATIVE, *metrics.BUYER_METRICS} == set(
-        metrics.METRICS
-    )
+    assert names | set(trade) | set(metrics.measure_engines({})) | {
+        *metrics.RELATIVE,
+        *metrics.BUYER_METRICS,
+        *metrics.AS_TRAINED_METRICS,
+    } == set(metrics.METRICS)
     assert all(metric.meaning and metric.unit and metric.direction for metric in metrics.METRICS.values())
 
 

@@ -110,13 +110,13 @@ async def test_an_error_in_a_stream_counts_as_one_whatever_its_status(tmp_path: 
             theirs.asked.clear()
             theirs.script = sent(b": ping\n\n", error(500))
             code, answer, _ = await nodes.ask(at, stream=True)
-            assert len(theirs.asked) == asked
+            assert theirs.executions == asked
             assert answer == b": ping\n\n" + error(500) if at else code == 200
             await nodes.know_each_other()
 
             mine.script = theirs.script = sent(error(400))
             code, answer, _ = await nodes.ask(at, stream=True)
-            assert (code, answer, len(theirs.asked)) == (200, error(400), asked + 1), "it is the user's"
+            assert (code, answer, theirs.executions) == (200, error(400), asked + 1), "it is the user's"
             mine.script = whole()
 
             answer = await broken(nodes, at, theirs)

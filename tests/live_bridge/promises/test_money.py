@@ -183,7 +183,7 @@ async def test_an_executor_is_paid_for_what_it_has_delivered_whatever_it_claims(
                 assert f'"tokens_delivered":{outcome.tokens}'.encode() in answer
             await nodes.know_each_other()  # an executor that has failed is offered nothing until it is heard of again
             await nodes.until(lambda: at_rest(nodes))
-            assert len(theirs.asked) == count
+            assert theirs.executions == count
             disputes[name] = (await nodes.metric(DISPUTES) if outcome.disputed else before) - before
     found = [(paid, tokens) for _, paid, tokens, _ in holds(tmp_path / "n0" / "data")]
     assert dict(zip(OUTCOMES, found, strict=True)) == {
