@@ -7,6 +7,7 @@ from matplotlib.figure import Figure
 
 from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, format_means, lead
 from benchmarks.published import Found, kept
+from benchmarks.served.report import AS_TRAINED, lead_over_rival
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE
 from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
@@ -53,25 +54,29 @@ def headline(results: Found) -> str:
 
 def verdict() -> str:
     """Write the README's table, from three studies."""
-    free, served, live = map(kept, ("simulator/quote", "simulator/quote-served", "live/leads-schedulers"))
-    as_served = _served_scores(served)
+    free, served = map(kept, ("simulator/quote", "simulator/as-trained"))
     labels = {
         ROUTER: f"**shipped `{ROUTER}`**",
         "ppo": "**PPO** (`make train`)",
         CENTRAL_RULE: "best central autoscaler",
     } | OTHER_RULES
     trained = {ROUTER: ROUTER, "ppo": TRAINED}
-    on_nodes = np.array([[run["nodes"]["welfare"] for run in episode["runs"]] for episode in live["episodes"]])
+    on_nodes = {ROUTER: _lead_on_nodes("live/leads-schedulers")}
     rows = []
     for name, label in labels.items():
         own = metrics_of(free, name, "learned" if name in trained else "formula")
         leads = (
             _lead(own, metrics_of(free, NODE_RULE, "formula")) if name != NODE_RULE else "0",
-            _lead(as_served[trained[name], True, "fallback"], as_served[NODE_RULE, False, "fallback"]) if name in trained else "",
-            student_interval(on_nodes[:, 0] - on_nodes[:, 1], ",.0f") if name == ROUTER else "",
+            lead_over_rival(served, trained[name], AS_TRAINED) if name in trained else "",
+            on_nodes.get(name, ""),
         )
         rows.append([label, *format_means(own)[:2], *leads])
-    return markdown(["policy", "attainment", "GPU cost", "lead without limits", "as served", "on nodes' schedulers"], rows)
+    return markdown(["policy", "attainment", "GPU cost", "lead without limits", "served as trained", "on nodes' schedulers"], rows)
+
+
+def _lead_on_nodes(name: str) -> str:
+    welfare = np.array([[run["nodes"]["welfare"] for run in episode["runs"]] for episode in kept(name)["episodes"]])
+    return student_interval(welfare[:, 0] - welfare[:, 1], ",.0f")
 
 
 def student_interval(values: Array, form: str) -> str:
