@@ -3,6 +3,7 @@
 import argparse
 import gc
 import json
+import logging
 import os
 import shlex
 import socket
@@ -170,7 +171,11 @@ def _build_node(args: argparse.Namespace) -> "Node":
     _keep_terms(settings, market)
     node = Node(settings, settings_reader(args), market.reason, pending)
     if pending is None and (command := suggested_command(args, settings)):
-        sys.stderr.write(f"this setup does not suit the policy; to serve it as trained, run: {command}\n")
+        advice = f"this setup does not suit the policy; to serve it as trained, run: {command}"
+        if sys.stderr.isatty() or settings.log.file:
+            sys.stderr.write(f"{advice}\n")
+        else:  # a program reads the log there, and expects JSON on every line
+            logging.getLogger(__name__).info(advice)
     return node
 
 
