@@ -166,6 +166,7 @@ def _build_node(args: argparse.Namespace) -> "Node":
             args = argparse.Namespace(**vars(args) | {"settings": [*args.settings, "market=open"]})
     settings = node_settings(args.config, overrides(args))  # with the network's terms
     from live_bridge.node import Node
+    from live_bridge.observability import json_logs
 
     market = node_market(merged_settings(args.config, overrides(args)), given_keys(args.config, overrides(args)))
     _keep_terms(settings, market)
@@ -175,6 +176,7 @@ def _build_node(args: argparse.Namespace) -> "Node":
         if sys.stderr.isatty() or settings.log.file:
             sys.stderr.write(f"{advice}\n")
         else:  # a program reads the log there, and expects JSON on every line
+            json_logs.configure(settings.log.level, None)
             logging.getLogger(__name__).info(advice)
     return node
 
