@@ -92,7 +92,7 @@ class Failover:
             for fault in _faults_for(job, server):
                 if job.path == fault.path or job.path not in TOKENIZING:
                     server.faults.remove(fault)
-                    LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path} | _ids_of(job))
+                    LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path, **_ids_of(job)})
         errors = {attempt.executor: attempt for attempt in job.attempts if attempt.failure}
         for engine in pool.listed:
             if (error := errors.get(engine.index)) and _proves_fault(job, error, engine, server):

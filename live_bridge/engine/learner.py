@@ -168,10 +168,10 @@ class ProfileLearner:
             running += served.split(job.facts.choices, job.samples)
         rows = as_rows([*engine.served, *running])
         self._hits.attribute(rows)
-        end, prompt, whole, cached, rough = (rows[:, column] for column in (END, PROMPT, WHOLE, CACHED, ROUGH))
+        end, prompt, whole, hits, rough = (rows[:, column] for column in (END, PROMPT, WHOLE, CACHED, ROUGH))
         whole[end > self._hits.read_s] = 0.0  # until the next reading
         latest = np.flatnonzero(whole)[-SETTLED:]
-        engine.hit_share = round(float(cached[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
+        engine.hit_share = round(float(hits[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
         rough[self._may_have_been_deferred(rows)] = 1.0
         if not rough[latest].all():
             whole[rough > 0.0] = 0.0

@@ -42,3 +42,7 @@
     - "outputs: engine > *_command > environment > VLLM_USE_DEEP_GEMM: removed"
   A client may lower its own priority, as in 0.12.0:
     - "outputs: engine > * lowered priority > *priority: 2 -> 100"
+  After a final 500 the engine gets a request for one token; if it serves that, the failed request is no miss and no fault:
+    - "outputs: node > /metrics > wwwserve_key_requests_total > result=missed: removed"
+    - "outputs: node > /status > faults > users: removed"
+    - "outputs: engine > start_command > POST /v1/chat/completions: added"
