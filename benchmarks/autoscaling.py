@@ -30,7 +30,7 @@ from benchmarks.routing import Users
 from live_bridge.config import load_profile
 from live_bridge.engine.process import EngineProcess
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from wwwserve.agents.policies.autoscalers import Hpa
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 

@@ -15,8 +15,8 @@ from benchmarks.measure import command_line
 from benchmarks.quote.nodes import REPLAYS, SCENARIO, code_fingerprint, config_of, score
 from benchmarks.quote.report import student_interval
 from benchmarks.study import FIRST_SEED, cached
-from live_bridge.tools.cluster_config import ClusterConfig
-from live_bridge.tools.scenario import FAILED, Episode
+from live_bridge.tools.cluster.cluster_config import ClusterConfig
+from live_bridge.tools.traffic.scenario import FAILED, Episode
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source

@@ -24,7 +24,7 @@ import orjson
 from benchmarks.gateway import servers
 from benchmarks.live import engines
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.clients import length_fields
+from live_bridge.tools.traffic.clients import length_fields
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source

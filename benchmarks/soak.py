@@ -33,7 +33,15 @@ from live_bridge.http.types import JSON, HttpError
 from live_bridge.ledger.audit import Totals, audit_url
 from live_bridge.ledger.client import read_signed_by
 from live_bridge.ledger.credit import settlements_of
-from live_bridge.tools.local_cluster import LocalCluster, NodeProcess, node, reserve_ports, scratch_folder, state_of, wealth_of
+from live_bridge.tools.cluster.local_cluster import (
+    LocalCluster,
+    NodeProcess,
+    node,
+    reserve_ports,
+    scratch_folder,
+    state_of,
+    wealth_of,
+)
 from wwwserve.market.market_config import MICRO
 
 PAYEES = "keeper", "seller"

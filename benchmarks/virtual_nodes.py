@@ -24,10 +24,10 @@ from benchmarks import virtual_patches
 from benchmarks.virtual_pipes import PipeLoop
 
 if TYPE_CHECKING:
-    from live_bridge.tools.cluster_config import ClusterConfig
-    from live_bridge.tools.local_cluster import NodeProcess
-    from live_bridge.tools.replay import Nodes
-    from live_bridge.tools.scenario import Episode, RunResult
+    from live_bridge.tools.cluster.cluster_config import ClusterConfig
+    from live_bridge.tools.cluster.local_cluster import NodeProcess
+    from live_bridge.tools.traffic.replay import Nodes
+    from live_bridge.tools.traffic.scenario import Episode, RunResult
 
 TOKENS_PER_EVENT, EVENT_DELAY_S = 64, 0.25
 """An event of a stream comes up to this late, except for the first and the last. Larger values hide progress from the nodes."""
@@ -66,7 +66,7 @@ def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int
     from live_bridge.ledger import sqlite
     from live_bridge.observability.status import NodeStatus
     from live_bridge.scheduler.event_log import EventLog
-    from live_bridge.tools import load_generator, replay
+    from live_bridge.tools.traffic import load_generator, replay
 
     connect = sqlite._connect  # noqa: SLF001
 
@@ -94,9 +94,9 @@ async def in_virtual_time(members: Sequence["NodeProcess"]) -> AsyncIterator["No
     from live_bridge.config import node_settings
     from live_bridge.http.client import HttpClient
     from live_bridge.node import Node
-    from live_bridge.tools.cluster_config import READY_S
-    from live_bridge.tools.local_cluster import LocalCluster
-    from live_bridge.tools.replay import Nodes
+    from live_bridge.tools.cluster.cluster_config import READY_S
+    from live_bridge.tools.cluster.local_cluster import LocalCluster
+    from live_bridge.tools.traffic.replay import Nodes
 
     running = []
     for member in members:
@@ -117,7 +117,7 @@ async def _play(
     config: "ClusterConfig", episode: "Episode", policy: str, folder: Path, *, ordinary: bool = False, streams: bool = False
 ) -> Run:
     """Unless clients are `ordinary`, they send `load_generator.body_of`, which a study may replace."""
-    from live_bridge.tools.replay import members_of, replay
+    from live_bridge.tools.traffic.replay import members_of, replay
 
     async with in_virtual_time(members_of(config, episode, policy, folder)) as nodes:
         for number in (signal.SIGINT, signal.SIGTERM):  # end the episode at once, and not only one of its nodes

@@ -70,7 +70,7 @@ JOBS = {
         ("live_bridge up", "live_bridge up --policy FOLDER --nodes 6 --time-scale 10 --duration 60"),
     ),
     "compare": Command(
-        "live_bridge.tools.compare_simulator",
+        "live_bridge.tools.compare.compare_simulator",
         "run the same demand in the simulator and on real nodes, and compare the metrics",
         ("live_bridge compare --policies FOLDER,always_on", "live_bridge compare --policies paper,ppo_general"),
         needs="matplotlib",

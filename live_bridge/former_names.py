@@ -332,11 +332,11 @@ FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.peers.gossip": {"Membership.__init__": _membership, "Membership.hear": _hear, "Membership.paid": _paid},
     "live_bridge.engine.periodic": {"PeriodicTasks.__init__": _periodic},
     "live_bridge.scheduler.runner": {"SchedulerRunner.__init__": _runner},
-    "live_bridge.tools.compare_simulator": {
-        name: f"live_bridge.tools.replay:{name}" for name in ("Audit", "model_of", "run_result", "targets_of")
+    "live_bridge.tools.compare.compare_simulator": {
+        name: f"live_bridge.tools.traffic.replay:{name}" for name in ("Audit", "model_of", "run_result", "targets_of")
     },
-    "live_bridge.tools.local_cluster": {"free_ports": "live_bridge.tools.local_cluster:reserve_ports"},
-    "live_bridge.tools.report": {"HOST": "api.wandb.ai", "has_key": "wwwserve.former_names:has_wandb_key"},
+    "live_bridge.tools.cluster.local_cluster": {"free_ports": "live_bridge.tools.cluster.local_cluster:reserve_ports"},
+    "live_bridge.tools.compare.report": {"HOST": "api.wandb.ai", "has_key": "wwwserve.former_names:has_wandb_key"},
     "live_bridge.tools.local_market": {
         "MarketRun.__new__": lambda new, cls, episode, members, load, asks, ids: new(cls, episode, members, load, asks, ids, [])
     },

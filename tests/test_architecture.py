@@ -43,19 +43,12 @@ PROGRAMS = {
     **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "objective", "ppo", "run")},
     **{
         f"wwwserve.agents.training.{name}": {"envs"}
-        for name in ("advice", "batches", "independent", "league", "mappo", "ppo", "shaped_reward")
-    },
-    "wwwserve.agents.training.curve": {"envs"},
-    "wwwserve.agents.training.drawn_markets": {"envs"},
-    "wwwserve.agents.training.imitation": {"envs"},
-    "wwwserve.agents.training.learners": {"envs"},
-    "wwwserve.agents.training.learning": {"envs"},
-    "wwwserve.agents.training.provider_env": {"envs"},
-    "wwwserve.agents.training.quote_search": {"envs"},
-    "wwwserve.agents.training.run_config": {"envs"},
-    **{
-        f"wwwserve.agents.training.{name}": {"envs"}
-        for name in ("commands", "outputs", "quote_stage", "readings", "recipes", "run_settings", "view")
+        for name in (
+            *(f"algorithms.{name}" for name in ("imitation", "independent", "league", "learners", "mappo", "ppo", "quote_search")),
+            *(f"markets.{name}" for name in ("batches", "drawn_markets", "provider_env", "shaped_reward")),
+            *(f"reporting.{name}" for name in ("advice", "commands", "curve", "outputs")),
+            *("config.run_config", "config.run_settings", "nn.view", "stored.readings", "learning", "quote_stage", "recipes"),
+        )
     },
     "wwwserve.agents.training.tune": {"train"},
 }

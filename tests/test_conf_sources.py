@@ -2,7 +2,7 @@
 
 import pytest
 
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.envs.config_files import scenario

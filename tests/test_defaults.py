@@ -7,9 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, defaults, node_settings
-from live_bridge.tools import cluster_config, compare_simulator, local_market
+from live_bridge.tools import local_market
 from live_bridge.tools.check import cli as check
 from live_bridge.tools.check.experiment import read_cluster
+from live_bridge.tools.cluster import cluster_config
+from live_bridge.tools.compare import compare_simulator
 from wwwserve import RunConfig, configure, scenario, terms
 from wwwserve.agents.evaluation import crossplay, episodes, record_episode
 from wwwserve.agents.evaluation.suite import with_market

@@ -144,3 +144,23 @@ def test_every_module_of_the_flat_envs_folder_imports_and_unpickles_by_its_forme
         module = import_module(f"wwwserve.envs.{name}")
         assert sys.modules[module.__spec__.name] is module
     assert pickle.loads(b"cwwwserve.envs.recorded\nRecordedDemand\n.").__module__ == "wwwserve.envs.demand.recorded"
+
+
+def test_every_module_of_the_flat_training_and_tools_folders_keeps_its_former_path(tmp_path):
+    files = json.loads(lzma.decompress((RELEASED / "674732b/api.json.xz").read_bytes()))
+    folders = Path("wwwserve/agents/training"), Path("live_bridge/tools")
+    names = [file.removesuffix(".py").replace("/", ".") for file in files if Path(file).parent in folders and "__" not in file]
+    assert len(names) > 60
+    program = """
+import pickle, sys
+from importlib import import_module
+assert pickle.loads(b"clive_bridge.tools.scenario\\nEpisode\\n.").__module__ == "live_bridge.tools.traffic.scenario"
+import live_bridge.tools.traffic.clients, wwwserve.agents.training.run
+assert live_bridge.tools.clients is live_bridge.tools.traffic.clients
+assert wwwserve.agents.training.settings is wwwserve.agents.training.config.settings
+for name in sys.argv[1:]:
+    module = import_module(name)
+    assert sys.modules[module.__spec__.name] is module, name
+    assert name.startswith("live_bridge") or import_module(name.removeprefix("wwwserve.")) is module, name
+"""
+    python(tmp_path, "-c", program, *names)

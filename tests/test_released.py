@@ -33,7 +33,7 @@ from live_bridge.cli import main
 from live_bridge.config import TERMS_FILE, load_terms, node_settings
 from live_bridge.network.joining import enrol
 from live_bridge.network.roster import Roster
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.serve import serve
 from tests.upgrade.revisions import RELEASES, ROOT
 from wwwserve import RunConfig, configure, load, scenario, train

@@ -20,9 +20,9 @@ from tests.serve import serve
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import cli
 from wwwserve.agents.training import run as program
-from wwwserve.agents.training.loop import read_checkpoint
-from wwwserve.agents.training.run_config import ELASTIC_BASELINES
-from wwwserve.agents.training.tracking import NoTracker
+from wwwserve.agents.training.algorithms.loop import read_checkpoint
+from wwwserve.agents.training.config.run_config import ELASTIC_BASELINES
+from wwwserve.agents.training.reporting.tracking import NoTracker
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.compose import configure, configure_each
 

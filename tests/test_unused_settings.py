@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.tools.scenario import simulate
+from live_bridge.tools.traffic.scenario import simulate
 from wwwserve import MarketVecEnv, MarketVectorEnv, RunConfig, Simulation, configure, market_v4, scenario, terms
 from wwwserve.conf.validation import warn_once
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from wwwserve.agents.policies.export import export
     from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, Policy, load, load_trained, mix_policies
     from wwwserve.agents.policies.registry import PolicyError
-    from wwwserve.agents.training.provider_env import ProviderEnv
+    from wwwserve.agents.training.markets.provider_env import ProviderEnv
     from wwwserve.agents.training.run import RunConfig, train
     from wwwserve.conf import ConfigError
     from wwwserve.conf.compose import configure
@@ -36,7 +36,7 @@ _MODULES = {
     "agents.policies.export": ["export"],
     "agents.policies.policy": ["ConstantPolicy", "LoadedPolicy", "Policy", "load", "load_trained", "mix_policies"],
     "agents.policies.registry": ["PolicyError"],
-    "agents.training.provider_env": ["ProviderEnv"],
+    "agents.training.markets.provider_env": ["ProviderEnv"],
     "agents.training.run": ["RunConfig", "train"],
     "conf": ["ConfigError"],
     "conf.compose": ["configure"],
@@ -85,4 +85,4 @@ else:
             pettingzoo.register("parallel", f"wwwserve/{_name}", "wwwserve.envs.env:parallel_env", kwargs=_arguments)
             pettingzoo.register("aec", f"wwwserve/{_name}", "wwwserve.envs.env:env", kwargs=_arguments)
         if (_name := f"wwwserve/provider-{_game.version}") not in gymnasium.registry:
-            gymnasium.register(_name, "wwwserve.agents.training.provider_env:ProviderEnv", kwargs=_arguments)
+            gymnasium.register(_name, "wwwserve.agents.training.markets.provider_env:ProviderEnv", kwargs=_arguments)

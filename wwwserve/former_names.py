@@ -54,6 +54,28 @@ ENV_FOLDERS = {
 """Modules that stood in envs/wwwserve itself up to 0.9.0."""
 MOVED |= {f"wwwserve.envs.{name}": f"wwwserve.envs.{folder}.{name}" for folder, names in ENV_FOLDERS.items() for name in names}
 MOVED["wwwserve.envs.render_image"] = "wwwserve.envs.render.image"
+SUBFOLDERS = {
+    "wwwserve.agents.training": {
+        "algorithms": ("advantages", "imitation", "independent", "league", "learners", "loop", "mappo", "ppo", "quote_search"),
+        "config": ("derived_defaults", "run_config", "run_settings", "settings"),
+        "markets": ("batches", "drawn_markets", "provider_env", "provider_teacher", "shaped_reward"),
+        "nn": ("fleet_view", "levels", "tanh", "view", "whitening"),
+        "reporting": ("advice", "baselines", "commands", "curve", "outputs", "tracker", "tracking", "tracking_wandb"),
+        "stored": ("former_defaults", "inputs", "readings", "resume", "run_state"),
+    },
+    "live_bridge.tools": {
+        "cluster": ("cluster_config", "hardware", "local_cluster", "process_guard", "real_engines"),
+        "compare": ("behaviour", "behaviour_plot", "compare_simulator", "metric_diff", "report"),
+        "traffic": ("clients", "load_generator", "node_lag", "replay", "scenario"),
+    },
+}
+"""Modules that stood in these packages themselves up to 0.13.0."""
+MOVED |= {
+    f"{package}.{name}": f"{package}.{folder}.{name}"
+    for package, folders in SUBFOLDERS.items()
+    for folder, names in folders.items()
+    for name in names
+}
 
 
 def new_name(name: str) -> str:
@@ -61,21 +83,24 @@ def new_name(name: str) -> str:
     top, _, rest = name.partition(".")
     if top == "envs":
         name = f"wwwserve.envs{rest.removeprefix('wwwserve')}"
-        return MOVED.get(name, name)
-    return MOVED.get(name) or ".".join(filter(None, (TOP[top], rest)))
+    elif top in TOP:
+        name = MOVED.get(name) or ".".join(filter(None, (TOP[top], rest)))
+    return MOVED.get(name, name)
+
+
+def moved_in(package: str, name: str) -> ModuleType:
+    """Let `from package import name` find a module that stands in another folder today."""
+    if f"{package}.{name}" not in MOVED:
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+    return import_module(new_name(f"{package}.{name}"))
 
 
 def moved(name: str) -> ModuleType:
-    """Let `from agents import policy` find a module that stands in another folder today."""
-    if f"agents.{name}" not in MOVED:
-        raise AttributeError(f"module 'agents' has no attribute {name!r}")
-    return import_module(MOVED[f"agents.{name}"])
+    return moved_in("agents", name)
 
 
 def moved_in_envs(name: str) -> ModuleType:
-    if f"wwwserve.envs.{name}" not in MOVED:
-        raise AttributeError(f"module 'wwwserve.envs' has no attribute {name!r}")
-    return import_module(MOVED[f"wwwserve.envs.{name}"])
+    return moved_in("wwwserve.envs", name)
 
 
 class FormerNames(MetaPathFinder, Loader):
@@ -96,7 +121,7 @@ class FormerNames(MetaPathFinder, Loader):
     def find_spec(self, fullname: str, _path: Sequence[str] | None, _target: ModuleType | None = None) -> ModuleSpec | None:
         """Leave alone what is not ours."""
         top, _, rest = fullname.partition(".")
-        is_former = fullname in MOVED if top == "wwwserve" else rest and top in self.imported
+        is_former = fullname in MOVED if top in {"wwwserve", "live_bridge"} else rest and top in self.imported
         return self.spec(fullname) if is_former else None
 
     def spec(self, name: str) -> ModuleSpec | None:
@@ -200,17 +225,19 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
     "wwwserve.agents.policies.export": {"CHECKED_ROWS": 10_000},
-    "wwwserve.agents.training.league": {"Market": "wwwserve.envs.mixture:TrainingBatch"},
-    "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
+    "wwwserve.agents.training.algorithms.league": {"Market": "wwwserve.envs.mixture:TrainingBatch"},
+    "wwwserve.agents.training.algorithms.mappo": {
+        name: f"wwwserve.agents.training.nn.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")
+    },
     "wwwserve.agents.training.run": {
         "BEFORE": "wwwserve.former_names:BEFORE",
         "CURVE_BASELINES": "wwwserve.agents.training.learning:CURVE_BASELINES",
         "learn_export_evaluate": "wwwserve.agents.training.stages:learn_export_evaluate",
-        "learner_of": "wwwserve.agents.training.learners:learner_of",
-        "ELASTIC_BASELINES": "wwwserve.agents.training.run_config:ELASTIC_BASELINES",
+        "learner_of": "wwwserve.agents.training.algorithms.learners:learner_of",
+        "ELASTIC_BASELINES": "wwwserve.agents.training.config.run_config:ELASTIC_BASELINES",
         **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "resumed")},
     },
-    "wwwserve.agents.training.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
+    "wwwserve.agents.training.reporting.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
     "wwwserve.envs.demand.workload": {"toggle_burst": _toggle_burst},
     "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
     "wwwserve.market.tables": {name: f"wwwserve.market.numba_types:{name}" for name in ("TableType", "WorldType")},

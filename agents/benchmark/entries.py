@@ -23,7 +23,7 @@ from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digest
 from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, fingerprint, named_contents, settings_of
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
@@ -33,7 +33,7 @@ from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
-    from wwwserve.agents.training.loop import Trained
+    from wwwserve.agents.training.algorithms.loop import Trained
 
 ALONE = "local_only"
 PROVIDER_RULES = ("pricing_rule", "always_on", "undercutter", "cartel")
@@ -262,7 +262,7 @@ def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], Q
     from wwwserve.agents.policies.lineup import copy_actors
     from wwwserve.agents.training.learning import learn
     from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of
-    from wwwserve.agents.training.tracking import NoTracker
+    from wwwserve.agents.training.reporting.tracking import NoTracker
 
     recipe = recipe_of(replace(run, curve_seeds=0))
     assert isinstance(recipe, PolicyRecipe), "the plan refuses others"

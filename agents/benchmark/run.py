@@ -43,9 +43,9 @@ from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
-from wwwserve.agents.training.former_defaults import undoing_overrides
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.settings import Learner
+from wwwserve.agents.training.stored.former_defaults import undoing_overrides
 from wwwserve.conf import ConfigError, suggest
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure

@@ -65,7 +65,7 @@ def draw(evaluation: Evaluation, path: Path) -> Path:
 
 
 def read_curves(metrics: Path) -> Curves:
-    """Read a file of wwwserve.agents.training.tracking.MetricsFile, if it exists."""
+    """Read a file of wwwserve.agents.training.reporting.tracking.MetricsFile, if it exists."""
     curves: Curves = {}
     if metrics.exists():
         with metrics.open(newline="", encoding="utf-8") as text:

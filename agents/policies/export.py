@@ -65,7 +65,7 @@ from wwwserve.agents.policies.registry import (
     require_markups,
 )
 from wwwserve.agents.policies.selection_layers import PartlyFixedHeads, card_entries, selection_of, widen
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.config.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE, PRICE_LEVELS, mask_width
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names, mask_size

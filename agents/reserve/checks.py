@@ -1,7 +1,7 @@
 """Refuses settings with which no training on drawn markets can run, before torch is loaded."""
 
 from wwwserve.agents.policies.registry import find, read_card
-from wwwserve.agents.training.settings import DrawnMarkets, ReserveLearner
+from wwwserve.agents.training.config.settings import DrawnMarkets, ReserveLearner
 from wwwserve.envs.demand.recorded import days
 from wwwserve.envs.scenario import Scenario, require
 from wwwserve.market.autoscaler.learned import INTERVAL_S

@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 
 from wwwserve.agents.reserve.episode import Episode, Totals
-from wwwserve.agents.training.settings import ReserveLearner
+from wwwserve.agents.training.config.settings import ReserveLearner
 from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.sim.tables import mean_requests

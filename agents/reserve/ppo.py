@@ -14,11 +14,11 @@ from stable_baselines3.common.vec_env.base_vec_env import VecEnv, VecEnvStepRetu
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.reserve.episode import Episode, play_minute
 from wwwserve.agents.reserve.objective import Cost, draw_market
-from wwwserve.agents.training.advantages import above_copies
-from wwwserve.agents.training.loop import LoopOptions, Trained
-from wwwserve.agents.training.ppo import LoopCallback, fit, learner_figures, linear_schedule
-from wwwserve.agents.training.settings import COPIES, ReserveLearner
-from wwwserve.agents.training.tracker import Tracker
+from wwwserve.agents.training.algorithms.advantages import above_copies
+from wwwserve.agents.training.algorithms.loop import LoopOptions, Trained
+from wwwserve.agents.training.algorithms.ppo import LoopCallback, fit, learner_figures, linear_schedule
+from wwwserve.agents.training.config.settings import COPIES, ReserveLearner
+from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.market.autoscaler.learned import INPUT_NAMES, OUTPUT_RANGE
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES

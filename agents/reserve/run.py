@@ -18,12 +18,12 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.reserve.ppo import learn
-from wwwserve.agents.training.loop import LoopOptions
+from wwwserve.agents.training.algorithms.loop import LoopOptions
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.settings import ReserveLearner
+from wwwserve.agents.training.reporting.tracker import Tracker, wandb_run
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.agents.training.resume import AUTO
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import ReserveLearner
-from wwwserve.agents.training.tracker import Tracker, wandb_run
+from wwwserve.agents.training.stored.resume import AUTO
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.demand.count_plot import plot_demand

@@ -1,1 +1,8 @@
 """Learners, and the run around them."""
+
+from functools import partial
+
+from wwwserve import former_names
+
+__getattr__ = partial(former_names.moved_in, "wwwserve.agents.training")
+former_names.FINDER.install()

@@ -19,9 +19,16 @@ from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
-from wwwserve.agents.training.former_defaults import as_begun, began_with_former_defaults, undoing_overrides, without_new_defaults
-from wwwserve.agents.training.inputs import with_stored_lengths
-from wwwserve.agents.training.resume import (
+from wwwserve.agents.training.config.run_config import RunConfig, announce_market, check_fits
+from wwwserve.agents.training.run import finished_score, train_in
+from wwwserve.agents.training.stored.former_defaults import (
+    as_begun,
+    began_with_former_defaults,
+    undoing_overrides,
+    without_new_defaults,
+)
+from wwwserve.agents.training.stored.inputs import with_stored_lengths
+from wwwserve.agents.training.stored.resume import (
     AUTO,
     command_of,
     find_by_command,
@@ -31,9 +38,7 @@ from wwwserve.agents.training.resume import (
     stored_command,
     with_stored_settings,
 )
-from wwwserve.agents.training.run import finished_score, train_in
-from wwwserve.agents.training.run_config import RunConfig, announce_market, check_fits
-from wwwserve.agents.training.run_state import CHECKPOINT_FILE, auto_folder, locked
+from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE, auto_folder, locked
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, quoted, text_of
@@ -153,7 +158,7 @@ def resumed(overrides: Sequence[str]) -> list[str]:
 
 def job(config: DictConfig) -> float:
     """Do one run under Hydra; returns its score. A multirun continues after a failed run."""
-    from wwwserve.agents.training.loop import CheckpointError, LearningError
+    from wwwserve.agents.training.algorithms.loop import CheckpointError, LearningError
 
     folder = Path(HydraConfig.get().runtime.output_dir)
     launch_folder = Path(HydraConfig.get().runtime.cwd)

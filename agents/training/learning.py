@@ -18,17 +18,17 @@ from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.policies.lineup import export_trained
 from wwwserve.agents.policies.registry import CARD_FILE, TUNED_OPEN_RULES, folder_of, read_card, stage_steps, total_steps
 from wwwserve.agents.signals import Terminated
-from wwwserve.agents.training import curve
-from wwwserve.agents.training.drawn_markets import DrawnBatch
-from wwwserve.agents.training.learners import learner_of
-from wwwserve.agents.training.loop import LoopOptions, Trained
+from wwwserve.agents.training.algorithms.learners import learner_of
+from wwwserve.agents.training.algorithms.loop import LoopOptions, Trained
+from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.agents.training.config.settings import Learner
+from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
 from wwwserve.agents.training.quote_stage import learn_quote, with_exported_quote
 from wwwserve.agents.training.recipes import PolicyRecipe
+from wwwserve.agents.training.reporting import curve
+from wwwserve.agents.training.reporting.tracker import Tracker, wandb_run
 from wwwserve.agents.training.result import METRICS
-from wwwserve.agents.training.resume import AUTO, default_command, earlier_folder
-from wwwserve.agents.training.run_settings import RunSettings
-from wwwserve.agents.training.settings import Learner
-from wwwserve.agents.training.tracker import Tracker, wandb_run
+from wwwserve.agents.training.stored.resume import AUTO, default_command, earlier_folder
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.games import ELASTIC

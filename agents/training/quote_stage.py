@@ -12,11 +12,12 @@ from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.policies.lineup import playable
 from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, quote_on, read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
-from wwwserve.agents.training import curve, quote_search
-from wwwserve.agents.training.loop import QUOTE_SEARCH, Checkpoint, Trained, read_checkpoint, write_checkpoint
+from wwwserve.agents.training.algorithms import quote_search
+from wwwserve.agents.training.algorithms.loop import QUOTE_SEARCH, Checkpoint, Trained, read_checkpoint, write_checkpoint
 from wwwserve.agents.training.recipes import PolicyRecipe
-from wwwserve.agents.training.run_state import CHECKPOINT_FILE
-from wwwserve.agents.training.tracker import Tracker
+from wwwserve.agents.training.reporting import curve
+from wwwserve.agents.training.reporting.tracker import Tracker
+from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.quote_function import QuoteFunction
 

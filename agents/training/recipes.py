@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 from wwwserve.agents.policies.registry import check_markups, folder_of, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
-from wwwserve.agents.training.resume import AUTO
-from wwwserve.agents.training.run_settings import RunSettings
-from wwwserve.agents.training.settings import DrawnMarkets, FineTuning, Learner, QuoteSearch, ReserveLearner, SB3Learner
-from wwwserve.agents.training.tracker import Tracker
+from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner, QuoteSearch, ReserveLearner, SB3Learner
+from wwwserve.agents.training.reporting.tracker import Tracker
+from wwwserve.agents.training.stored.resume import AUTO
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
@@ -22,7 +22,7 @@ from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.quote_function import Kind
 
 if TYPE_CHECKING:
-    from wwwserve.agents.training.advice import Advice
+    from wwwserve.agents.training.reporting.advice import Advice
     from wwwserve.envs.mixture import TrainingBatch
 
 RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
@@ -126,13 +126,13 @@ class PolicyRecipe(Recipe):
             )
 
     def simulations(self, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
-        from wwwserve.agents.training.batches import simulations
+        from wwwserve.agents.training.markets.batches import simulations
 
         return simulations(self.run.training_env, market, mixture)
 
     def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
         """Recorded days are cut into windows, since a search needs many episodes."""
-        from wwwserve.agents.training.batches import windows_of
+        from wwwserve.agents.training.markets.batches import windows_of
 
         given = self.simulations(self.run.market, self.run.mixture if settings.mixture is None else settings.mixture)
         return [replace(one, env=windows_of(one.env, _QUOTE_WINDOW_S)) for one in given]
@@ -149,7 +149,7 @@ class PolicyRecipe(Recipe):
         return self._batch(seed, threads)
 
     def _batch(self, seed: int, threads: int) -> "TrainingBatch":
-        from wwwserve.agents.training.batches import fixed_batch
+        from wwwserve.agents.training.markets.batches import fixed_batch
 
         given = self.simulations(self.run.training_market, self.run.mixture)
         return fixed_batch(given, self.agents, self.run.first_quote(), seed, threads)
@@ -159,12 +159,12 @@ class PolicyRecipe(Recipe):
 
     def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
         """Find out how nodes should serve the exported policy, and score it that way."""
-        from wwwserve.agents.training.advice import advise_reserve
+        from wwwserve.agents.training.reporting.advice import advise_reserve
 
         return advise_reserve(self.run, policy, tracker, steps)
 
     def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
-        from wwwserve.agents.training.commands import next_commands
+        from wwwserve.agents.training.reporting.commands import next_commands
 
         return next_commands(self.run, policy, folder, advice.card_entries.get("advice", {}).get("reserve"))
 
@@ -204,7 +204,7 @@ class DrawnRecipe(PolicyRecipe):
         yield from super().unused_settings()
 
     def _batch(self, seed: int, threads: int) -> "TrainingBatch":
-        from wwwserve.agents.training.batches import drawn_batch
+        from wwwserve.agents.training.markets.batches import drawn_batch
 
         return drawn_batch(self.run.training_env, self.run.market, self.agents, self.drawn, seed)
 
@@ -241,7 +241,7 @@ class FineTuningRecipe(PolicyRecipe):
         return []
 
     def simulations(self, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
-        from wwwserve.agents.training.batches import for_fine_tuning
+        from wwwserve.agents.training.markets.batches import for_fine_tuning
 
         return [for_fine_tuning(one, self.settings) for one in super().simulations(market, mixture)]
 
@@ -256,12 +256,12 @@ class FineTuningRecipe(PolicyRecipe):
         return replace(self.agents, reward_scale=self.agents.reward_scale * scale)
 
     def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
-        from wwwserve.agents.training.advice import advise_fine_tuning
+        from wwwserve.agents.training.reporting.advice import advise_fine_tuning
 
         return advise_fine_tuning(self.run, self.settings, policy, tracker, steps)
 
     def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
-        from wwwserve.agents.training.commands import advised_commands
+        from wwwserve.agents.training.reporting.commands import advised_commands
 
         return advised_commands(self.run, policy, folder, advice.card_entries["advice"])
 

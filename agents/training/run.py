@@ -18,12 +18,16 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
-from wwwserve.agents.training.derived_defaults import with_dropped_search, with_yielded_defaults
-from wwwserve.agents.training.former_defaults import as_begun, with_former_defaults
-from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
-from wwwserve.agents.training.readings import with_former_readers
+from wwwserve.agents.training.config.derived_defaults import with_dropped_search, with_yielded_defaults
+from wwwserve.agents.training.config.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
+from wwwserve.agents.training.config.settings import Learner, ReserveLearner
+from wwwserve.agents.training.reporting.tracker import Run, Tracker
+from wwwserve.agents.training.reporting.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.agents.training.resume import (
+from wwwserve.agents.training.stored.former_defaults import as_begun, with_former_defaults
+from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
+from wwwserve.agents.training.stored.readings import with_former_readers
+from wwwserve.agents.training.stored.resume import (
     AUTO,
     NOT_LEARNED_FROM,
     changed_settings,
@@ -34,11 +38,7 @@ from wwwserve.agents.training.resume import (
     run_folder_of,
     stored_command,
 )
-from wwwserve.agents.training.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
-from wwwserve.agents.training.run_state import RunState, auto_folder, back_up_checkpoints, checkpoint_files, locked
-from wwwserve.agents.training.settings import Learner, ReserveLearner
-from wwwserve.agents.training.tracker import Run, Tracker
-from wwwserve.agents.training.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
+from wwwserve.agents.training.stored.run_state import RunState, auto_folder, back_up_checkpoints, checkpoint_files, locked
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import as_stored_in
@@ -47,7 +47,7 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import restore, without_unused
 
 if TYPE_CHECKING:
-    from wwwserve.agents.training.loop import Checkpoint
+    from wwwserve.agents.training.algorithms.loop import Checkpoint
 
 
 def train(
@@ -194,7 +194,7 @@ def _resume_auto(run: RunConfig, inputs: Inputs, folder: Path) -> "tuple[Checkpo
     if not checkpoint_files(folder):
         print(f"resume=auto: no checkpoint in {folder}; starting from the beginning", file=sys.stderr)
         return None, state.tracker_id or new_id
-    from wwwserve.agents.training.loop import latest_checkpoint
+    from wwwserve.agents.training.algorithms.loop import latest_checkpoint
 
     resumed = latest_checkpoint(folder)
     print(f"resume=auto: continuing {folder} from {resumed.steps:,} agent-steps", file=sys.stderr)
@@ -202,7 +202,7 @@ def _resume_auto(run: RunConfig, inputs: Inputs, folder: Path) -> "tuple[Checkpo
 
 
 def _is_latest(checkpoint: "Checkpoint", folder: Path) -> bool:
-    from wwwserve.agents.training.loop import CheckpointError, read_checkpoint
+    from wwwserve.agents.training.algorithms.loop import CheckpointError, read_checkpoint
 
     try:
         return read_checkpoint(folder).steps == checkpoint.steps
@@ -212,7 +212,7 @@ def _is_latest(checkpoint: "Checkpoint", folder: Path) -> bool:
 
 def _resume(run: RunConfig, path: Path) -> "tuple[Checkpoint, str | None]":
     """Return the checkpoint, and the id of the tracked run if this one extends it. A branch would overwrite that record."""
-    from wwwserve.agents.training.loop import latest_checkpoint, read_checkpoint
+    from wwwserve.agents.training.algorithms.loop import latest_checkpoint, read_checkpoint
 
     resumed = latest_checkpoint(path) if path.is_dir() else read_checkpoint(path)
     folder = run_folder_of(path)

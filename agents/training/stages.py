@@ -9,20 +9,20 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.policies.policy import load, load_trained
 from wwwserve.agents.policies.registry import policy_files, suffix_of
-from wwwserve.agents.training.advice import Advice
-from wwwserve.agents.training.baselines import evaluating_baselines
-from wwwserve.agents.training.leads import play_rival
-from wwwserve.agents.training.outputs import play_verdict, publish, report, report_leads, report_scores, score_quote
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.settings import Fixed, Learner, ReserveLearner
 from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe_of
+from wwwserve.agents.training.reporting.advice import Advice
+from wwwserve.agents.training.reporting.baselines import evaluating_baselines
+from wwwserve.agents.training.reporting.leads import play_rival
+from wwwserve.agents.training.reporting.outputs import play_verdict, publish, report, report_leads, report_scores, score_quote
+from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
-from wwwserve.agents.training.resume import AUTO, WARM_START_COPY, earlier_folder
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.run_state import store_settings
-from wwwserve.agents.training.settings import Fixed, Learner, ReserveLearner
-from wwwserve.agents.training.tracker import Tracker
+from wwwserve.agents.training.stored.resume import AUTO, WARM_START_COPY, earlier_folder
+from wwwserve.agents.training.stored.run_state import store_settings
 
 if TYPE_CHECKING:
-    from wwwserve.agents.training.loop import Checkpoint, LoopOptions
+    from wwwserve.agents.training.algorithms.loop import Checkpoint, LoopOptions
 
 Settings = TypeVar("Settings", Learner, ReserveLearner)
 

@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
-from wwwserve.agents.training.former_defaults import (
+from wwwserve.agents.training.config.run_config import announce_market
+from wwwserve.agents.training.config.settings import Learner, ReserveLearner
+from wwwserve.agents.training.run import RunConfig, train
+from wwwserve.agents.training.stored.former_defaults import (
     began_with_former_defaults,
     former_overrides,
     undoing_overrides,
     without_new_defaults,
 )
-from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
-from wwwserve.agents.training.resume import changed_settings, resume_path, with_stored_settings
-from wwwserve.agents.training.run import RunConfig, train
-from wwwserve.agents.training.run_config import announce_market
-from wwwserve.agents.training.settings import Learner, ReserveLearner
+from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
+from wwwserve.agents.training.stored.resume import changed_settings, resume_path, with_stored_settings
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
@@ -235,7 +235,7 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         import optuna
     except ModuleNotFoundError:
         raise ConfigError(f"wwwserve tune: needs Optuna; {install_command('optuna')}") from None
-    from wwwserve.agents.training.loop import LearningError
+    from wwwserve.agents.training.algorithms.loop import LearningError
 
     folder = folder or _folder_of(search)
     print(f"search: {folder}, with sweep_metric={search.scored_metric}")

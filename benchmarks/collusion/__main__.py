@@ -17,7 +17,7 @@ from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.entries import policy_of, simulation_inputs, train_stages
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.jobs import resumable
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 

@@ -18,9 +18,9 @@ from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
 from wwwserve.agents.policies.export import export, put_start
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
-from wwwserve.agents.training.mappo import Actor
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.algorithms.mappo import Actor
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.settings import Learner
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import COMMIT, TIER_NAMES, mask_index
 from wwwserve.market.observation import SIZE_BY_VERSION

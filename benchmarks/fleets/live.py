@@ -14,10 +14,10 @@ from benchmarks.fleets.report import live_table
 from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
 from live_bridge.config import TARGET_POLICY, load_profile
 from live_bridge.errors import UserError
-from live_bridge.tools.local_cluster import node, reserve_ports, scratch_folder
-from live_bridge.tools.metric_diff import numbers
-from live_bridge.tools.replay import processes, replay
-from live_bridge.tools.scenario import Episode, client_of, episode_of, with_details
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports, scratch_folder
+from live_bridge.tools.compare.metric_diff import numbers
+from live_bridge.tools.traffic.replay import processes, replay
+from live_bridge.tools.traffic.scenario import Episode, client_of, episode_of, with_details
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.record_episode import EpisodeSetup, record_episode
 from wwwserve.agents.policies.policy import load

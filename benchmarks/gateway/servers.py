@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from benchmarks.measure import ROOT, resident_bytes
 from live_bridge.engine.process import last_lines
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 
 BRIDGE = (sys.executable, "-m", "live_bridge")
 ROUTER = "vllm-router==0.1.17"

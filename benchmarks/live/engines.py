@@ -9,8 +9,8 @@ from pathlib import Path
 from benchmarks.measure import ROOT, processor
 from live_bridge.engine.process import EngineProcess
 from live_bridge.http.client import HttpClient
-from live_bridge.tools import hardware
 from live_bridge.tools.check.engines import to_launch
+from live_bridge.tools.cluster import hardware
 from wwwserve.conf import ConfigError
 
 INTERPRETER = ROOT / ".venv-vllm" / "bin" / "python"

@@ -11,8 +11,8 @@ from pathlib import Path
 from benchmarks.live.report import LOCAL_FLAGS, summary_of
 from benchmarks.measure import ROOT
 from benchmarks.results import FIGURES, fill
-from live_bridge.tools import behaviour, behaviour_plot
 from live_bridge.tools.check.steps import read_observations
+from live_bridge.tools.compare import behaviour, behaviour_plot
 from wwwserve.plotting import default_style
 
 RESULT = ROOT / "benchmarks/results/live/check.json"

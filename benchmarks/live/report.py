@@ -7,12 +7,12 @@ from statistics import fmean
 from typing import Any
 
 from live_bridge.scheduler.engines import POLICY
-from live_bridge.tools.behaviour import EntryDifference
 from live_bridge.tools.check.fine_tuning import quote_note
 from live_bridge.tools.check.planning import tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
+from live_bridge.tools.compare.behaviour import EntryDifference
 from wwwserve.agents.benchmark.reports import markdown
 
 LOCAL_FLAGS = "--out=", "--python="

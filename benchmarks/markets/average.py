@@ -13,9 +13,9 @@ from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin, add_scores, export, put_start
 from wwwserve.agents.policies.policy import load, load_trained, read_card
-from wwwserve.agents.training.mappo import Actor
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.algorithms.mappo import Actor
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.settings import Learner
 from wwwserve.conf.compose import configure
 from wwwserve.market.observation import SIZE_BY_VERSION
 

@@ -17,7 +17,7 @@ from benchmarks.outage.availability import CASES, after_changes, under_faults
 from benchmarks.outage.costs import audit_memory_mb, purchase_costs
 from benchmarks.outage.network import MARKETS
 from benchmarks.outage.report import BASELINE, CURRENT, cost_table, tables
-from live_bridge.tools.local_cluster import scratch_folder
+from live_bridge.tools.cluster.local_cluster import scratch_folder
 
 BASELINE_COMMIT = "d4c3fc5"
 MAX_NETWORKS = 5

@@ -14,7 +14,7 @@ from benchmarks.measure import child, cpu_s
 from benchmarks.outage.network import Network, running_network
 from live_bridge.http.server import HttpServer
 from live_bridge.ledger.sqlite import SqliteStore
-from live_bridge.tools.local_cluster import ClusterError, reserve_ports
+from live_bridge.tools.cluster.local_cluster import ClusterError, reserve_ports
 
 RATE = 10
 """Purchases a second."""

@@ -13,7 +13,7 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.measure import ROOT
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from wwwserve.plan.history import Requests
 
 PROGRAM = shutil.which("prometheus") or shutil.which(ROOT / ".venv-prometheus" / "bin" / "prometheus")

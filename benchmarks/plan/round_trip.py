@@ -18,10 +18,10 @@ from benchmarks.live.engines import ENVIRONMENT, INTERPRETER, NAMED, ON_CORE
 from benchmarks.plan import logs
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.clients import OrdinaryClients
-from live_bridge.tools.load_generator import LoadGenerator, Target
-from live_bridge.tools.local_cluster import reserve_ports
-from live_bridge.tools.scenario import ClientSpec, RequestSpec, with_details
+from live_bridge.tools.cluster.local_cluster import reserve_ports
+from live_bridge.tools.traffic.clients import OrdinaryClients
+from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
+from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec, with_details
 from wwwserve.envs.demand import traces
 from wwwserve.market.action import TIER_NAMES
 

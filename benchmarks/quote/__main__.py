@@ -20,8 +20,8 @@ from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.git_info import source
-from wwwserve.agents.training import quote_search
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.algorithms import quote_search
+from wwwserve.agents.training.config.settings import Learner
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.quote_function import QuoteFunction
 

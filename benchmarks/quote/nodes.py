@@ -17,9 +17,9 @@ from benchmarks.quote.report import ROUTER, student_interval
 from benchmarks.study import cached
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.errors import UserError
-from live_bridge.tools import cluster_config
-from live_bridge.tools.metric_diff import numbers
-from live_bridge.tools.scenario import Episode, RunResult
+from live_bridge.tools.cluster import cluster_config
+from live_bridge.tools.compare.metric_diff import numbers
+from live_bridge.tools.traffic.scenario import Episode, RunResult
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.metrics import FIRST_SEED

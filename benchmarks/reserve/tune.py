@@ -15,8 +15,8 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.reserve.episode import Episode, play_minute
 from wwwserve.agents.reserve.objective import Cost, draw_market
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import COPIES, ReserveLearner
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.settings import COPIES, ReserveLearner
 from wwwserve.conf.compose import configure
 from wwwserve.envs.demand.recorded import days
 from wwwserve.envs.market_sampler import MarketSampler

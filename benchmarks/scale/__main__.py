@@ -19,7 +19,7 @@ from benchmarks.scale.hosts import World, isolate
 from benchmarks.scale.market import POLICY, Market
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.scenario import Episode, load
+from live_bridge.tools.traffic.scenario import Episode, load
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.git_info import source

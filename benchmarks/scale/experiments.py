@@ -15,9 +15,9 @@ from live_bridge.engine.periodic import CALM_S
 from live_bridge.errors import UserError
 from live_bridge.ledger.audit import audit_url
 from live_bridge.ledger.client import PREFIX
-from live_bridge.tools.clients import OrdinaryClients
-from live_bridge.tools.load_generator import LoadGenerator, Target
-from live_bridge.tools.scenario import FINISHED, ClientSpec, RequestSpec, rows, with_details
+from live_bridge.tools.traffic.clients import OrdinaryClients
+from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
+from live_bridge.tools.traffic.scenario import FINISHED, ClientSpec, RequestSpec, rows, with_details
 from wwwserve.agents.evaluation.metrics import measure
 from wwwserve.market.action import TIER_NAMES
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from live_bridge.errors import UserError
-from live_bridge.tools.local_cluster import ONE_THREAD
+from live_bridge.tools.cluster.local_cluster import ONE_THREAD
 from wwwserve.conf import FOLDER, read_yaml
 
 DELAY_S: dict[str, dict[str, float]] = read_yaml(FOLDER / "env" / "_world.yaml")["delay_s"]

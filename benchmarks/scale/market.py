@@ -21,9 +21,9 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import PREFIX, read_json
-from live_bridge.tools.cluster_config import ClusterConfig, write_node_configs
-from live_bridge.tools.local_cluster import NodeProcess, tail
-from live_bridge.tools.scenario import Episode
+from live_bridge.tools.cluster.cluster_config import ClusterConfig, write_node_configs
+from live_bridge.tools.cluster.local_cluster import NodeProcess, tail
+from live_bridge.tools.traffic.scenario import Episode
 from wwwserve.conf import read_yaml
 
 POLICY = "ppo_general"

@@ -17,7 +17,7 @@ from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.registry import advised_reserve, read_card
-from wwwserve.agents.training.batches import windows_of
+from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.games import OPEN
 from wwwserve.reserve_model import FALLBACK
 

@@ -16,8 +16,8 @@ from live_bridge.scheduler.policy_runner import ask, load_policy, player_of, sta
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
 from live_bridge.scheduler.view import SchedulerView
-from live_bridge.tools.cluster_config import settings_of
-from live_bridge.tools.scenario import FINISHED, UNFINISHED, EngineCosts, Episode, RunResult, client_of, rows
+from live_bridge.tools.cluster.cluster_config import settings_of
+from live_bridge.tools.traffic.scenario import FINISHED, UNFINISHED, EngineCosts, Episode, RunResult, client_of, rows
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.conf import validate
 from wwwserve.market import ledger

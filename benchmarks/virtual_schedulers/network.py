@@ -10,7 +10,7 @@ from benchmarks.virtual_schedulers.engines import EstimatedEngine, ExactEngine
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import CAPACITY, SELF, TRADE
-from live_bridge.tools.scenario import FAILED, FINISHED, RequestSpec
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, RequestSpec
 from live_bridge.trade.asks import Ask, Usage
 from wwwserve.market import ledger, membership, payment
 from wwwserve.market.deadlines import meets_token_objectives

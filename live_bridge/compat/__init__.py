@@ -18,4 +18,8 @@ FILES = {
 
 class Finder:
     def find_spec(self, name: str, _path: object, _target: object = None, /) -> ModuleSpec | None:
+        if name.startswith("live_bridge.tools."):
+            from wwwserve.former_names import FINDER  # only here, so that the process guard stays small
+
+            return FINDER.find_spec(name, None)
         return spec_from_file_location(name, FILES[name]) if name in FILES else None

@@ -226,7 +226,7 @@ class EngineProcess:
 
     async def start(self) -> None:
         """Start the engine; `ready` waits until it is healthy. Its processes hold a lock on the log for as long as they live."""
-        args = sys.executable, "-m", "live_bridge.tools.process_guard", str(self._grace_s), *self.words
+        args = sys.executable, "-m", "live_bridge.tools.cluster.process_guard", str(self._grace_s), *self.words
         environment = environment_of(self.words) | self._extra
         with open_log(self.log) as out:
             try_lock(out)

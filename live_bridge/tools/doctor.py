@@ -48,7 +48,7 @@ from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.peers.mismatches import breaks_trade, describe_terms, shared_settings
 from live_bridge.redaction import without_secrets
 from live_bridge.stored_settings import data_folder, stored_overrides, working_directory
-from live_bridge.tools import hardware
+from live_bridge.tools.cluster import hardware
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 

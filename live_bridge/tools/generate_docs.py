@@ -10,7 +10,7 @@ from pathlib import Path
 from live_bridge.config import FIRST, setting_docs
 from live_bridge.observability.forecasts import ANSWER, PROMPT, SPEED
 from live_bridge.observability.metrics import KEY_RESULTS, VERSION_LABELS, GaugeValues, NodeMetrics, Usage
-from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE
+from live_bridge.tools.compare.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE
 from wwwserve.market.action import TIER_NAMES
 
 FILE = Path("docs/node_reference.md")

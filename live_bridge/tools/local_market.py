@@ -22,15 +22,24 @@ from live_bridge.event_loop import run_loop
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
-from live_bridge.tools import cluster_config as staging
-from live_bridge.tools import real_engines, report
-from live_bridge.tools.cluster_config import ClusterConfig
-from live_bridge.tools.compare_simulator import WIDTH
-from live_bridge.tools.load_generator import LoadGenerator, RequestResult, repeated
-from live_bridge.tools.local_cluster import LocalCluster, NodeProcess, NodeState, on_signals, scratch_folder, state_of, states_of
-from live_bridge.tools.metric_diff import rewards
-from live_bridge.tools.replay import run_result, targets_of
-from live_bridge.tools.scenario import FAILED, FINISHED, Episode, FunctionReward, RequestSpec
+from live_bridge.tools.cluster import cluster_config as staging
+from live_bridge.tools.cluster import real_engines
+from live_bridge.tools.cluster.cluster_config import ClusterConfig
+from live_bridge.tools.cluster.local_cluster import (
+    LocalCluster,
+    NodeProcess,
+    NodeState,
+    on_signals,
+    scratch_folder,
+    state_of,
+    states_of,
+)
+from live_bridge.tools.compare import report
+from live_bridge.tools.compare.compare_simulator import WIDTH
+from live_bridge.tools.compare.metric_diff import rewards
+from live_bridge.tools.traffic.load_generator import LoadGenerator, RequestResult, repeated
+from live_bridge.tools.traffic.replay import run_result, targets_of
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, Episode, FunctionReward, RequestSpec
 from wwwserve.conf import ConfigError
 from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.validation import warn_once

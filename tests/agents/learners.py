@@ -10,10 +10,10 @@ from fake_batch import FakeBatch
 
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export import Origin
-from wwwserve.agents.training.learners import learner_of
-from wwwserve.agents.training.loop import Trained
-from wwwserve.agents.training.settings import LeagueSettings, Learner, MappoLearner, RecurrentLearner, SB3Learner
-from wwwserve.agents.training.tracking import NoTracker
+from wwwserve.agents.training.algorithms.learners import learner_of
+from wwwserve.agents.training.algorithms.loop import Trained
+from wwwserve.agents.training.config.settings import LeagueSettings, Learner, MappoLearner, RecurrentLearner, SB3Learner
+from wwwserve.agents.training.reporting.tracking import NoTracker
 
 NETWORKS, PROVIDERS, ROLLOUT = 4, 2, 16
 ROWS = NETWORKS * PROVIDERS * ROLLOUT

@@ -7,9 +7,9 @@ import pytest
 import torch
 
 from tests.envs.wwwserve.play import ROUGH, Players, make
-from wwwserve.agents.training.advantages import above_copies, refined
+from wwwserve.agents.training.algorithms.advantages import above_copies, refined
+from wwwserve.agents.training.config.settings import Learner
 from wwwserve.agents.training.run import RunConfig
-from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 

@@ -18,7 +18,7 @@ from wwwserve.agents.evaluation.results import ResultsTable
 from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import TUNED_OPEN_RULES, PolicyError, folder_of
-from wwwserve.agents.training.mappo import Actor
+from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.market.market_config import put

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from wwwserve.agents.training.loop import CHECKPOINT_FILE, Checkpoint, CheckpointError, read_checkpoint, write_checkpoint
+from wwwserve.agents.training.algorithms.loop import CHECKPOINT_FILE, Checkpoint, CheckpointError, read_checkpoint, write_checkpoint
 
 STORED = Checkpoint(128, 1.5, None, {"actor": {"weight": torch.arange(50.0)}})
 

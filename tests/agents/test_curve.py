@@ -3,9 +3,9 @@
 import pytest
 
 from tests.agents.learners import Notes
-from wwwserve.agents.training.curve import LearningCurve
-from wwwserve.agents.training.loop import Trained
-from wwwserve.agents.training.mappo import Actor
+from wwwserve.agents.training.algorithms.loop import Trained
+from wwwserve.agents.training.algorithms.mappo import Actor
+from wwwserve.agents.training.reporting.curve import LearningCurve
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from wwwserve.agents.policies.rules import within_mask
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.shaped_reward import overcharge
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.markets.shaped_reward import overcharge
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.market.observation import AT, PRICE_AT

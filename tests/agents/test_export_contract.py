@@ -12,8 +12,8 @@ from stable_baselines3 import PPO
 from torch import nn
 
 from wwwserve import MarketVecEnv, PolicyError, RunConfig, configure, export, load_trained
-from wwwserve.agents.training.learners import learner_of
-from wwwserve.agents.training.tracking import NoTracker
+from wwwserve.agents.training.algorithms.learners import learner_of
+from wwwserve.agents.training.reporting.tracking import NoTracker
 
 SMALL = "env=tiny tracking=none agents.networks=2 agents.rollout=4 agents.steps=48 agents.minibatch=12 agents.hidden=[16]"
 ALGORITHMS = {"ppo": PPO, "maskable_ppo": MaskablePPO, "recurrent_ppo": RecurrentPPO}

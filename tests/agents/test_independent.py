@@ -10,7 +10,7 @@ from live_bridge.scheduler.policy_runner import load_policy
 from wwwserve.agents.policies.policy import Lineup, LoadedPolicy, load, mix_policies
 from wwwserve.agents.policies.registry import PolicyError, policy_files, policy_of_provider
 from wwwserve.agents.training import run as program
-from wwwserve.agents.training.loop import read_checkpoint
+from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE

@@ -12,11 +12,11 @@ from learners import LEAGUE, MAPPO, ROWS, Notes, train
 
 from wwwserve import ProviderEnv, Simulation, load, scenario, terms
 from wwwserve.agents.policies.rules import specialist
-from wwwserve.agents.training.imitation import imitate
-from wwwserve.agents.training.league import NOBODY, League
-from wwwserve.agents.training.loop import TrainingLoop, read_checkpoint, restore
-from wwwserve.agents.training.mappo import Actor, Batches, MappoAlgorithm
-from wwwserve.agents.training.settings import Imitation
+from wwwserve.agents.training.algorithms.imitation import imitate
+from wwwserve.agents.training.algorithms.league import NOBODY, League
+from wwwserve.agents.training.algorithms.loop import TrainingLoop, read_checkpoint, restore
+from wwwserve.agents.training.algorithms.mappo import Actor, Batches, MappoAlgorithm
+from wwwserve.agents.training.config.settings import Imitation
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 

@@ -9,7 +9,7 @@ from fake_batch import FakeBatch
 from learners import NETWORKS, PROVIDERS, ROLLOUT, ROWS, SETTINGS, Notes, same, train, weights
 
 from wwwserve.agents.evaluation.metrics import TRAINING_METRICS
-from wwwserve.agents.training.loop import CheckpointError, LearningError, read_checkpoint
+from wwwserve.agents.training.algorithms.loop import CheckpointError, LearningError, read_checkpoint
 
 every_learner = pytest.mark.parametrize("name", SETTINGS)
 both_kinds = pytest.mark.parametrize("name", ["ppo", "mappo"])

@@ -10,8 +10,8 @@ import torch
 from fake_batch import FakeBatch
 from learners import MAPPO, NETWORKS, PROVIDERS, ROLLOUT, ROWS, Notes, same, train, weights
 
-from wwwserve.agents.training.loop import TrainingLoop, read_checkpoint
-from wwwserve.agents.training.mappo import MappoAlgorithm, advantages
+from wwwserve.agents.training.algorithms.loop import TrainingLoop, read_checkpoint
+from wwwserve.agents.training.algorithms.mappo import MappoAlgorithm, advantages
 
 
 @pytest.mark.long

@@ -11,9 +11,9 @@ from sb3_contrib.common.maskable.distributions import MaskableMultiCategoricalDi
 from stable_baselines3.common.distributions import MultiCategoricalDistribution
 from torch import nn
 
-from wwwserve.agents.training.levels import HEADS, LevelsDistribution, chosen, masked_log_probs, sample_action
-from wwwserve.agents.training.mappo import Actor, Critic, start_small
-from wwwserve.agents.training.tanh import Tanh
+from wwwserve.agents.training.algorithms.mappo import Actor, Critic, start_small
+from wwwserve.agents.training.nn.levels import HEADS, LevelsDistribution, chosen, masked_log_probs, sample_action
+from wwwserve.agents.training.nn.tanh import Tanh
 from wwwserve.market.action import LEVELS, MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_SIZE
 

@@ -12,7 +12,7 @@ from stable_baselines3.common.torch_layers import MlpExtractor
 from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.training.loop import read_checkpoint
+from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure

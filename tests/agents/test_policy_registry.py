@@ -15,7 +15,7 @@ from live_bridge.training_terms import training_of
 from wwwserve.agents.policies import registry as policy_registry
 from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, load, with_distinct_names
 from wwwserve.agents.policies.registry import FOLDER, ROOT, PolicyError, find, folder_of
-from wwwserve.agents.training.settings import LeagueSettings
+from wwwserve.agents.training.config.settings import LeagueSettings
 from wwwserve.market.quote_function import Kind
 
 LOADS = """

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 from learners import SETTINGS, Notes, train
 from stable_baselines3.common.vec_env import VecEnv
 
-from wwwserve.agents.training.loop import minibatch_rows
-from wwwserve.agents.training.ppo import build
+from wwwserve.agents.training.algorithms.loop import minibatch_rows
+from wwwserve.agents.training.algorithms.ppo import build
+from wwwserve.agents.training.config.settings import SB3Learner
 from wwwserve.agents.training.run import RunConfig
-from wwwserve.agents.training.settings import SB3Learner
 from wwwserve.conf.compose import configure
 from wwwserve.envs.sb3 import MarketVecEnv
 

@@ -13,20 +13,20 @@ import yaml
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import folder_of, read_card, total_steps
 from wwwserve.agents.training import quote_stage
-from wwwserve.agents.training.former_defaults import (
+from wwwserve.agents.training.algorithms.imitation import imitate
+from wwwserve.agents.training.algorithms.loop import read_checkpoint
+from wwwserve.agents.training.algorithms.quote_search import _returns, search
+from wwwserve.agents.training.config.settings import Imitation, QuoteSearch
+from wwwserve.agents.training.learning import _steps_before, export_policy, learn
+from wwwserve.agents.training.recipes import recipe_of
+from wwwserve.agents.training.reporting.tracking import NoTracker
+from wwwserve.agents.training.run import RunConfig
+from wwwserve.agents.training.stored.former_defaults import (
     FORMER_DEFAULTS,
     began_with_former_defaults,
     with_former_defaults,
     without_new_defaults,
 )
-from wwwserve.agents.training.imitation import imitate
-from wwwserve.agents.training.learning import _steps_before, export_policy, learn
-from wwwserve.agents.training.loop import read_checkpoint
-from wwwserve.agents.training.quote_search import _returns, search
-from wwwserve.agents.training.recipes import recipe_of
-from wwwserve.agents.training.run import RunConfig
-from wwwserve.agents.training.settings import Imitation, QuoteSearch
-from wwwserve.agents.training.tracking import NoTracker
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE

@@ -19,7 +19,7 @@ from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import read_card
-from wwwserve.agents.training import curve
+from wwwserve.agents.training.reporting import curve
 from wwwserve.envs.config_files import Simulation, scenario, terms
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.run import train
-from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.reserve_model import CARD_FILE, load_reserve

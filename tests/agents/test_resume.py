@@ -10,8 +10,8 @@ import pytest
 import yaml
 
 from wwwserve.agents.training.cli import resumed
-from wwwserve.agents.training.resume import check_changes
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.stored.resume import check_changes
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.files import merge

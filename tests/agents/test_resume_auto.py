@@ -12,11 +12,11 @@ import pytest
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.signals import STOP_SIGNALS, exit_status, interrupt_on_sigterm
 from wwwserve.agents.training import cli
-from wwwserve.agents.training.advice import Advice
-from wwwserve.agents.training.loop import read_checkpoint
-from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.run_state import locked
-from wwwserve.agents.training.tracking import MetricsFile
+from wwwserve.agents.training.algorithms.loop import read_checkpoint
+from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.reporting.advice import Advice
+from wwwserve.agents.training.reporting.tracking import MetricsFile
+from wwwserve.agents.training.stored.run_state import locked
 from wwwserve.conf import read_yaml
 
 pytestmark = pytest.mark.e2e
@@ -38,7 +38,7 @@ def open_tracker(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["train.py"])
     monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
     monkeypatch.setattr("wwwserve.agents.training.learning.draw_curves", Mock())
-    monkeypatch.setattr("wwwserve.agents.training.advice.advise_reserve", Mock(return_value=Advice()))
+    monkeypatch.setattr("wwwserve.agents.training.reporting.advice.advise_reserve", Mock(return_value=Advice()))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:
         yield opener

@@ -14,8 +14,9 @@ from uuid import UUID
 import pytest
 import yaml
 
-from wwwserve.agents.training import cli, run_state, stages, tune
+from wwwserve.agents.training import cli, stages, tune
 from wwwserve.agents.training.run import RunConfig, train
+from wwwserve.agents.training.stored import run_state
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.stored_run import StoredRun

@@ -14,8 +14,8 @@ from tracked_run import RUN, use
 
 from wwwserve.agents import git_info
 from wwwserve.agents.git_info import Source, source
-from wwwserve.agents.training.settings import LocalTracking, Tracking
-from wwwserve.agents.training.tracking import MetricsFile, open_tracker
+from wwwserve.agents.training.config.settings import LocalTracking, Tracking
+from wwwserve.agents.training.reporting.tracking import MetricsFile, open_tracker
 from wwwserve.conf import ConfigError
 
 pytestmark = pytest.mark.e2e
@@ -95,8 +95,8 @@ OFFLINE = """
 import os, sys, tempfile
 from pathlib import Path
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.training.settings import Wandb
-from wwwserve.agents.training.tracking import Run, open_tracker
+from wwwserve.agents.training.config.settings import Wandb
+from wwwserve.agents.training.reporting.tracking import Run, open_tracker
 sys.path.insert(0, {tests!r})
 from tracked_run import RUN, use
 folder = Path({folder!r})
@@ -208,10 +208,10 @@ def test_wandb_is_imported_only_when_it_is_chosen(tmp_path: Path) -> None:
         import sys
         from pathlib import Path
         sys.path.insert(0, {str(Path(__file__).parent)!r})
-        from wwwserve.agents.training.settings import LocalTracking
-        from wwwserve.agents.training.tracking import open_tracker
+        from wwwserve.agents.training.config.settings import LocalTracking
+        from wwwserve.agents.training.reporting.tracking import open_tracker
         from wwwserve.agents.git_info import Source
-        from wwwserve.agents.training.tracking import Run
+        from wwwserve.agents.training.reporting.tracking import Run
         open_tracker(LocalTracking("none"), Path({str(tmp_path)!r}), Run("a", "b", "c", (), {{}}, Source(None, False), None))
         heavy = {{"wandb", "torch", "tensorboard", "numba", "stable_baselines3"}} & set(sys.modules)
         assert not heavy, heavy

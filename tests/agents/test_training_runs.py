@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from wwwserve import ConfigError, RunConfig, configure, load_trained, train
-from wwwserve.agents.training.loop import read_checkpoint
-from wwwserve.agents.training.run_config import announce_test_days
+from wwwserve.agents.training.algorithms.loop import read_checkpoint
+from wwwserve.agents.training.config.run_config import announce_test_days
 from wwwserve.conf import FOLDER, read_yaml
 from wwwserve.conf.validation import warn_once
 from wwwserve.reserve_model import load_reserve

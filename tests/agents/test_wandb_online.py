@@ -9,11 +9,11 @@ import pytest
 import wandb
 from wandb_server import WandbServer
 
-from live_bridge.tools.report import finish_wandb, start_wandb
+from live_bridge.tools.compare.report import finish_wandb, start_wandb
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.training.tracker import Run
-from wwwserve.agents.training.tracking import GuardedTracker, MetricsFile, open_tracker
+from wwwserve.agents.training.reporting.tracker import Run
+from wwwserve.agents.training.reporting.tracking import GuardedTracker, MetricsFile, open_tracker
 from wwwserve.wandb_mode import choose_mode
 
 pytestmark = pytest.mark.e2e

@@ -2,7 +2,7 @@
 
 import torch
 
-from wwwserve.agents.training.whitening import whitened
+from wwwserve.agents.training.nn.whitening import whitened
 
 
 def fit(inputs, wanted, *, enabled):

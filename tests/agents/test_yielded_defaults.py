@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from wwwserve import RunConfig, configure, terms, train
-from wwwserve.agents.training.derived_defaults import with_dropped_search
-from wwwserve.agents.training.run_state import auto_folder, store_settings
+from wwwserve.agents.training.config.derived_defaults import with_dropped_search
+from wwwserve.agents.training.stored.run_state import auto_folder, store_settings
 
 
 @pytest.mark.parametrize("is_of_0_12", [True, False])

@@ -6,7 +6,7 @@ import numpy as np
 from PIL import Image
 
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.training.tracking import Run, Tracker
+from wwwserve.agents.training.reporting.tracking import Run, Tracker
 
 RUN = Run(
     name="ppo_wwwserve_s0",

@@ -6,7 +6,7 @@ import pytest
 from benchmarks.collusion import __main__ as study
 from benchmarks.collusion import q_learning
 from benchmarks.collusion.measures import PUNISHMENT_STEPS, RESPONSE_STEPS, Game, as_sellers
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf.compose import configure
 
 

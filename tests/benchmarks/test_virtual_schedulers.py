@@ -7,9 +7,9 @@ import pytest
 
 from benchmarks.quote.nodes import config_of
 from benchmarks.virtual_schedulers import VirtualMarket
-from live_bridge.tools import cluster_config
-from live_bridge.tools.metric_diff import numbers
-from live_bridge.tools.scenario import RequestSpec
+from live_bridge.tools.cluster import cluster_config
+from live_bridge.tools.compare.metric_diff import numbers
+from live_bridge.tools.traffic.scenario import RequestSpec
 from tests.live_bridge.shifting_traffic import CHAT
 
 

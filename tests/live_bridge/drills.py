@@ -28,7 +28,7 @@ from live_bridge.control import command
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
-from live_bridge.tools.local_cluster import node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, RunningNodes, market_file
 

@@ -7,7 +7,7 @@ import numpy as np
 import yaml
 
 from live_bridge.config import load_terms
-from live_bridge.tools.scenario import FINISHED, Episode, ProviderSpec, RequestSpec, RunResult, rows
+from live_bridge.tools.traffic.scenario import FINISHED, Episode, ProviderSpec, RequestSpec, RunResult, rows
 from tests.live_bridge.tools.processes import ROOT
 
 PROFILE = yaml.safe_load((ROOT / "conf/serving/cpu_tiny.yaml").read_text())

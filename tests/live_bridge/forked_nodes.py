@@ -9,7 +9,7 @@ from typing import Any
 
 from live_bridge import cli
 from live_bridge.config import load_profile, load_terms, node_settings
-from live_bridge.tools.local_cluster import LocalCluster, NodeProcess
+from live_bridge.tools.cluster.local_cluster import LocalCluster, NodeProcess
 
 COMMAND = (sys.executable, "-m", "live_bridge")
 FORKS = get_context("forkserver")

@@ -20,8 +20,8 @@ LOG_FILE_BYTES = 100_000
 async def play(folder):
     from benchmarks.quote.nodes import config_of
     from live_bridge.scheduler import event_log
-    from live_bridge.tools.replay import members_of, replay
-    from live_bridge.tools.scenario import RequestSpec
+    from live_bridge.tools.traffic.replay import members_of, replay
+    from live_bridge.tools.traffic.scenario import RequestSpec
 
     event_log.FILE_BYTES = LOG_FILE_BYTES
     config = config_of([POLICY], NODES, HORIZON_S, SEED, "--load=0.5")

@@ -18,7 +18,7 @@ from live_bridge.http.types import Request
 from live_bridge.ledger.local import KEY
 from live_bridge.node import Node
 from live_bridge.scheduler import events as on
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from live_bridge.tools.local_market import MarketRun
 
 
@@ -52,7 +52,7 @@ def test_with_priority_adds_the_tier() -> None:
 
 def test_has_key_reads_the_given_environment(tmp_path: Path) -> None:
     with pytest.deprecated_call():
-        from live_bridge.tools.report import HOST, has_key
+        from live_bridge.tools.compare.report import HOST, has_key
     home = {"HOME": str(tmp_path)}
     assert not has_key(home) and has_key(home | {"WANDB_API_KEY": "k"})
     (tmp_path / ".netrc").write_text(f"machine {HOST} login user password k")

@@ -14,7 +14,7 @@ from live_bridge.identity import Identity
 from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.transactions import Open, TransactionSigner
 from live_bridge.scheduler.event_log import read
-from live_bridge.tools.local_cluster import node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, silent
 

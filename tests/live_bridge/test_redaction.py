@@ -9,8 +9,8 @@ import pytest
 
 from live_bridge import cli
 from live_bridge.redaction import without_secrets
-from live_bridge.tools import report
 from live_bridge.tools.check import cli as check
+from live_bridge.tools.compare import report
 
 SECRET = "s3cr3t"
 

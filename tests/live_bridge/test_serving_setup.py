@@ -17,7 +17,7 @@ from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.engine.description import describe_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.stored_settings import stored_overrides
-from live_bridge.tools import cluster_config
+from live_bridge.tools.cluster import cluster_config
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.conf import ConfigError, read_yaml, with_value
 

@@ -25,12 +25,13 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import load_policy
-from live_bridge.tools import behaviour, cluster_config, hardware, real_engines
 from live_bridge.tools.calibration.probe import ProbeError
 from live_bridge.tools.check import demand, engines, fine_tuning, planning, sizing
 from live_bridge.tools.check.experiment import Experiment, FineTuning, read_cluster
 from live_bridge.tools.check.steps import Result, Steps, planning_step, read_observations
-from live_bridge.tools.local_cluster import on_signals, scratch_folder
+from live_bridge.tools.cluster import cluster_config, hardware, real_engines
+from live_bridge.tools.cluster.local_cluster import on_signals, scratch_folder
+from live_bridge.tools.compare import behaviour
 from wwwserve.conf import ConfigError
 from wwwserve.reserve_model import FALLBACK
 

@@ -27,9 +27,9 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, parallelism, select_devices
-from live_bridge.tools.local_cluster import reserve_ports
-from live_bridge.tools.real_engines import POLL_S, Server, settings_of
+from live_bridge.tools.cluster.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, parallelism, select_devices
+from live_bridge.tools.cluster.local_cluster import reserve_ports
+from live_bridge.tools.cluster.real_engines import POLL_S, Server, settings_of
 from wwwserve.conf import ConfigError
 from wwwserve.conf.roofline import GPUS, derive_profile, is_description, with_options
 from wwwserve.conf.validation import warn_once

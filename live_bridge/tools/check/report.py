@@ -8,13 +8,13 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
-from live_bridge.tools import behaviour, behaviour_plot
 from live_bridge.tools.calibration.cli import ERRORS
 from live_bridge.tools.check import sizing
 from live_bridge.tools.check.power import interval
 from live_bridge.tools.check.steps import MAX_DRIFT, REPLAYS
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
-from live_bridge.tools.report import finish_wandb, optional_upload, start_wandb
+from live_bridge.tools.compare import behaviour, behaviour_plot
+from live_bridge.tools.compare.report import finish_wandb, optional_upload, start_wandb
 from wwwserve.plotting import optional_figure
 
 IS_DUE_TO_POLICY, IS_PREDICTED = "Is that due to the policy?", "Did the simulator predict it?"

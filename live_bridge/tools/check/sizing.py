@@ -16,7 +16,7 @@ import yaml
 
 from live_bridge.tools.check.experiment import TARGET_RULE, Experiment
 from live_bridge.tools.check.power import power
-from live_bridge.tools.scenario import EpisodeError
+from live_bridge.tools.traffic.scenario import EpisodeError
 
 TARGET_POWER = 0.8
 LENGTHS_S = (300, 600, 1200, 2400, 4800)

@@ -22,14 +22,14 @@ from live_bridge.engine.vllm_args import option, running_limit
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.private_files import write_private
-from live_bridge.tools import behaviour, compare_simulator
 from live_bridge.tools.calibration.sweep import decode_step
 from live_bridge.tools.check import demand, planning, sizing
 from live_bridge.tools.check.engines import Engine, probe_of
 from live_bridge.tools.check.experiment import MISS_SHARE, Experiment, read_cluster
-from live_bridge.tools.metric_diff import numbers
-from live_bridge.tools.real_engines import Server, settings_of
-from live_bridge.tools.scenario import FAILED, Episode, RunResult
+from live_bridge.tools.cluster.real_engines import Server, settings_of
+from live_bridge.tools.compare import behaviour, compare_simulator
+from live_bridge.tools.compare.metric_diff import numbers
+from live_bridge.tools.traffic.scenario import FAILED, Episode, RunResult
 from live_bridge.training_terms import training_of
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.packages import version

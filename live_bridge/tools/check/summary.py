@@ -11,13 +11,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
-from live_bridge.tools.behaviour import EntryDifference
 from live_bridge.tools.check.fine_tuning import NAME, choice_note, quote_note
 from live_bridge.tools.check.planning import reserve_alone_note, tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT, disturbances
-from live_bridge.tools.metric_diff import BOUNDS, ELASTIC_BOUNDS
+from live_bridge.tools.compare.behaviour import EntryDifference
+from live_bridge.tools.compare.metric_diff import BOUNDS, ELASTIC_BOUNDS
 from wwwserve.market.quote_function import Kind
 
 ROLES, WORLDS = ("policy", "baseline"), ("real", "simulated")

@@ -11,7 +11,7 @@ import yaml
 from wwwserve import market_v4, play
 from wwwserve.agents.evaluation.evaluate import Settings
 from wwwserve.agents.fingerprint import fingerprint
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once

@@ -27,7 +27,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.node import Node
 from live_bridge.observability import tracing
 from live_bridge.scheduler.events import RequestFinished
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import EVENTS, JSON, NEVER, PATIENCE_S, Engine, RunningNodes, market_file, whole
 
 PROMPT, ANSWER, SLO_S = 12, 3, 1000.0

@@ -22,8 +22,8 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from live_bridge.tools.doctor import examine
-from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.engine.helpers import RELEASES, node_with, pids, reach, reports, switched
 from tests.live_bridge.real_nodes import JSON, Engine, stream
 from tests.live_bridge.schedulers import context, fail, runner_of, scheduler

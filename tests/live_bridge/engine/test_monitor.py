@@ -15,7 +15,7 @@ from live_bridge.engine.speed import Served
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.engine.helpers import VLLM, two_engines
 from tests.live_bridge.engine.virtual_clock import run
 

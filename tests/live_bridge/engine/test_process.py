@@ -140,7 +140,7 @@ def test_a_command_that_is_not_there_is_reported(tmp_path: Path) -> None:
     launched(tmp_path, [str(tmp_path / "nothing")], scenario)
 
 
-KEEPER = (sys.executable, "-m", "live_bridge.tools.process_guard")
+KEEPER = (sys.executable, "-m", "live_bridge.tools.cluster.process_guard")
 NODE = """
 import asyncio, signal, sys
 from pathlib import Path

@@ -3,7 +3,7 @@ import pytest
 from live_bridge.config import load_profile
 from live_bridge.engine.vllm_args import config_args, with_scheduler_args
 from live_bridge.errors import UserError
-from live_bridge.tools.hardware import gpus_per_engine
+from live_bridge.tools.cluster.hardware import gpus_per_engine
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from live_bridge.ledger.client import PREFIX, LedgerClient
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore, StoreError
 from live_bridge.ledger.transactions import Open, Pay, Stake, Transaction, TransactionSigner, encode
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.ledger.helpers import ask, ledger_at, reached
 from tests.live_bridge.serving import serving
 from wwwserve.market.market_config import MICRO

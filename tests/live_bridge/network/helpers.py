@@ -14,7 +14,7 @@ from live_bridge.identity import Identity, load
 from live_bridge.network import link
 from live_bridge.network.joining import enrol
 from live_bridge.network.mesh import Mesh
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 
 EVE = Identity(b"e" * 32)
 

@@ -22,7 +22,7 @@ from live_bridge.network.leaving import has_left
 from live_bridge.network.roster import Member, Roster
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError
-from live_bridge.tools.local_cluster import node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.network.helpers import run_command
 from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, REQUEST, Engine, RunningNodes, answers, market_file, steady

@@ -17,7 +17,7 @@ from live_bridge.network.mesh import Mesh
 from live_bridge.network.roster import Member, Roster
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.clones import CloneError, CloneGuard
-from live_bridge.tools.local_cluster import node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.network.helpers import EVE, Echo, Members, keep_logging, send  # noqa: F401
 from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, Engine, RunningNodes

@@ -29,7 +29,7 @@ from live_bridge.network.releases import MemberReleases
 from live_bridge.network.roster import Member
 from live_bridge.observability.json_logs import redact
 from live_bridge.peers.delegation_client import EXECUTE
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.http.raw_sockets import until
 from tests.live_bridge.network.helpers import (
     EVE,

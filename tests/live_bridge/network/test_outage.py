@@ -13,7 +13,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.identity import load
 from live_bridge.ledger.chain import read_genesis
 from live_bridge.network.roster import Roster
-from live_bridge.tools.local_cluster import node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from live_bridge.trade.books import Books
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.network.helpers import run_command

@@ -12,7 +12,7 @@ from live_bridge.http.server import HttpServer
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.labels import explain_observation, label_tables
 from live_bridge.observability.outlook import TradeOutlook
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
 from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, WIDTH, chromium, take, until
 from wwwserve.market.observation import OBSERVATION_SIZE

@@ -16,7 +16,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
 from live_bridge.observability import tracing
-from live_bridge.tools.local_cluster import LocalCluster, node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import LocalCluster, node, reserve_ports
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, steady, stream
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"

@@ -11,7 +11,7 @@ import pytest
 from live_bridge import control
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.local_cluster import node, reserve_ports
+from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import COMMAND, ForkedCluster
 from tests.live_bridge.real_nodes import (
     ALWAYS,

@@ -14,7 +14,7 @@ import pytest
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.sqlite import SqliteStore
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, entries, ids, running_nodes, silent, steady, stream
 
 pytestmark = pytest.mark.e2e

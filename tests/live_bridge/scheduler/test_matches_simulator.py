@@ -18,7 +18,7 @@ from live_bridge.config import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX, VERDICTS, Scheduler, SchedulerConfig
-from live_bridge.tools.scenario import FAILED, FINISHED
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED
 from tests.envs.small_market import PROFILES, market, who
 from tests.live_bridge.scheduler.twins import inherit, inherit_engine, logged_requests, network_like
 from tests.market.rows import TERMS

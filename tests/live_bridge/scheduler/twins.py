@@ -3,7 +3,7 @@
 import copy
 
 from benchmarks.virtual_schedulers.network import Network
-from live_bridge.tools.scenario import RequestSpec
+from live_bridge.tools.traffic.scenario import RequestSpec
 from wwwserve.market.queues import delay_s
 
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from live_bridge.tools import scenario
+from live_bridge.tools.traffic import scenario
 from tests.live_bridge.tools.processes import marked
 from wwwserve.agents.evaluation import record_episode
 

@@ -11,12 +11,13 @@ from scipy import stats
 from live_bridge.clock import Clock
 from live_bridge.config import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
-from live_bridge.tools import cluster_config, doctor, real_engines
+from live_bridge.tools import doctor
 from live_bridge.tools.calibration import cli as command
 from live_bridge.tools.check import engines, sizing
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.steps import Steps
 from live_bridge.tools.check.summary import Summary
+from live_bridge.tools.cluster import cluster_config, real_engines
 from tests.live_bridge.serving import serving
 from tests.live_bridge.tools import gpu_host
 

@@ -5,7 +5,7 @@ import sys
 import time
 from pathlib import Path
 
-from live_bridge.tools.local_cluster import NodeProcess, reserve_ports
+from live_bridge.tools.cluster.local_cluster import NodeProcess, reserve_ports
 
 STUB = Path(__file__).with_name("stub_node.py")
 ROOT = Path(__file__).parents[3]
@@ -13,7 +13,7 @@ STUB_MARKET = ROOT / "tests/live_bridge/tools/stub_market.py"
 PROGRAM = """
 import sys
 from live_bridge import cli
-from live_bridge.tools import cluster_config
+from live_bridge.tools.cluster import cluster_config
 real = cluster_config.node
 def node(*words):
     member = real(*words)

@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from live_bridge.tools import behaviour_plot
-from live_bridge.tools.behaviour import INDEX, Observations, differences
+from live_bridge.tools.compare import behaviour_plot
+from live_bridge.tools.compare.behaviour import INDEX, Observations, differences
 
 
 def observations(noise, seed=0):

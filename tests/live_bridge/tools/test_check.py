@@ -17,8 +17,8 @@ from live_bridge.engine.periodic import every
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report, sizing
 from live_bridge.tools.check.steps import Steps
-from live_bridge.tools.hardware import Gpu, Hardware, Placement, memory_share
-from live_bridge.tools.metric_diff import numbers
+from live_bridge.tools.cluster.hardware import Gpu, Hardware, Placement, memory_share
+from live_bridge.tools.compare.metric_diff import numbers
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.tools import gpu_host
@@ -34,7 +34,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(Steps, "_fit", gpu_host.write_profile)
     monkeypatch.setattr(sizing, "simulate", known_gains)
     monkeypatch.setattr(sweep, "REPEATS", 1)
-    monkeypatch.setattr("live_bridge.tools.replay.LocalCluster", ForkedCluster)
+    monkeypatch.setattr("live_bridge.tools.traffic.replay.LocalCluster", ForkedCluster)
     monkeypatch.setenv("RULES", "python")
 
 
@@ -266,7 +266,7 @@ def test_the_report_sums_the_decisions_and_separates_the_held_out_errors():
 
 @pytest.mark.slow
 async def test_a_short_episode_runs_the_learned_reserve_and_counts_its_decisions(tmp_path, monkeypatch):
-    monkeypatch.setattr("live_bridge.tools.replay.LocalCluster", ForkedCluster)
+    monkeypatch.setattr("live_bridge.tools.traffic.replay.LocalCluster", ForkedCluster)
     monkeypatch.setattr(Steps, "_decode_steps_s", AsyncMock(return_value=[1.0]))
     monkeypatch.setattr(Steps, "_profiles", lambda *_: ["a100_qwen3_32b"] * 2)
     plan = experiment(tmp_path, policies=("ppo_provider_v2", "always_on"), load=0.2)

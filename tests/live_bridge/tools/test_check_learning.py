@@ -145,7 +145,7 @@ def test_the_manuals_example_plans_at_most_four_hours(capsys):
 def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     monkeypatch.setattr(Steps, "_fit", gpu_host.write_profile)
     monkeypatch.setattr(sweep, "REPEATS", 1)
-    monkeypatch.setattr("live_bridge.tools.replay.LocalCluster", ForkedCluster)
+    monkeypatch.setattr("live_bridge.tools.traffic.replay.LocalCluster", ForkedCluster)
     monkeypatch.setenv("WANDB_MODE", "offline")
     python, out = gpu_host.install(tmp_path, monkeypatch, 2), tmp_path / "out"
     args = ["check", "--fine-tune", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}"]

@@ -16,13 +16,14 @@ from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.fields import NO_LIMIT, restricted_fields
 from live_bridge.execution.request import FORECAST_HEADER, parse_request
-from live_bridge.tools import cluster_config, compare_simulator, real_engines
 from live_bridge.tools.check import sizing
 from live_bridge.tools.check.steps import ORDINARY_CLIENTS, Steps
-from live_bridge.tools.clients import CHAT, ChatSize, OrdinaryClients, length_fields
-from live_bridge.tools.load_generator import LoadGenerator, Target, repeated
-from live_bridge.tools.local_cluster import node
-from live_bridge.tools.scenario import ClientSpec, RequestSpec, client_of, with_details
+from live_bridge.tools.cluster import cluster_config, real_engines
+from live_bridge.tools.cluster.local_cluster import node
+from live_bridge.tools.compare import compare_simulator
+from live_bridge.tools.traffic.clients import CHAT, ChatSize, OrdinaryClients, length_fields
+from live_bridge.tools.traffic.load_generator import LoadGenerator, Target, repeated
+from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec, client_of, with_details
 from tests.live_bridge.episodes import episode
 from tests.live_bridge.serving import serving
 from tests.live_bridge.tools.helpers import config_of, experiment, known_gains

@@ -13,14 +13,16 @@ from matplotlib.figure import Figure
 from rich.console import Console
 
 from live_bridge import cli
-from live_bridge.tools import cluster_config, metric_diff, node_lag, report
-from live_bridge.tools.cluster_config import ClusterConfig
-from live_bridge.tools.compare_simulator import conclude
-from live_bridge.tools.load_generator import RequestResult, TimerLag
-from live_bridge.tools.local_cluster import NodeState
-from live_bridge.tools.metric_diff import BOUNDS, compare
-from live_bridge.tools.replay import run_result
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
+from live_bridge.tools.cluster import cluster_config
+from live_bridge.tools.cluster.cluster_config import ClusterConfig
+from live_bridge.tools.cluster.local_cluster import NodeState
+from live_bridge.tools.compare import metric_diff, report
+from live_bridge.tools.compare.compare_simulator import conclude
+from live_bridge.tools.compare.metric_diff import BOUNDS, compare
+from live_bridge.tools.traffic import node_lag
+from live_bridge.tools.traffic.load_generator import RequestResult, TimerLag
+from live_bridge.tools.traffic.replay import run_result
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
 from tests.live_bridge.tools.processes import ROOT, STUB_MARKET, marked
 from wwwserve.agents.evaluation.metrics import met_objectives
@@ -209,7 +211,7 @@ def test_a_check_is_logged_to_wandb_when_asked(tmp_path: Path, monkeypatch: pyte
     pytest.importorskip("wandb")
     monkeypatch.setenv("WANDB_MODE", "offline")
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
-    from live_bridge.tools.compare_simulator import LiveRun
+    from live_bridge.tools.compare.compare_simulator import LiveRun
 
     found_episode, live, found = finding(1.2)
     play = LiveRun(live, [outcome()] * 200, 0, TimerLag(1.0, 2.0), 0.0)
@@ -248,7 +250,7 @@ MISTAKES: list[tuple[list[str], str]] = [
 def test_a_mistake_is_one_line_and_nothing_is_started(
     words: list[str], text: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("live_bridge.tools.compare_simulator._play_all", lambda *_: pytest.fail("nodes were started"))
+    monkeypatch.setattr("live_bridge.tools.compare.compare_simulator._play_all", lambda *_: pytest.fail("nodes were started"))
     assert cli.main(["compare", *words]) == 2
     output = capsys.readouterr().err
     assert text in output and "Traceback" not in output

@@ -18,7 +18,7 @@ from live_bridge.identity import load
 from live_bridge.network.joining import roster_terms
 from live_bridge.network.roster import Grant, Member, Roster
 from live_bridge.tools import doctor
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.engine.helpers import metrics_of
 from tests.live_bridge.real_nodes import Engine, running_nodes, status
 from tests.live_bridge.serving import serving

@@ -14,7 +14,9 @@ from live_bridge import cli
 from live_bridge.config import default_miss_cost, node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
-from live_bridge.tools import cluster_config, metric_diff, scenario
+from live_bridge.tools.cluster import cluster_config
+from live_bridge.tools.compare import metric_diff
+from live_bridge.tools.traffic import scenario
 from tests.live_bridge.tools.helpers import config_of
 from tests.live_bridge.tools.processes import ROOT
 from wwwserve.agents.evaluation import record_episode, served

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.load_generator import LoadGenerator, RequestResult, Stream, Target, body_of, prompt_of, repeated
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, with_details
+from live_bridge.tools.traffic.load_generator import LoadGenerator, RequestResult, Stream, Target, body_of, prompt_of, repeated
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, with_details
 from tests.live_bridge.engine.virtual_clock import run
 from tests.live_bridge.stub_engine import SSE, Script, StubEngine, event, usage, whole
 

@@ -21,7 +21,7 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
-from live_bridge.tools.local_cluster import (
+from live_bridge.tools.cluster.local_cluster import (
     ClusterError,
     LocalCluster,
     NodeState,
@@ -160,7 +160,7 @@ STARTER = """
 import asyncio, sys, uvloop
 from pathlib import Path
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.local_cluster import LocalCluster, on_signals
+from live_bridge.tools.cluster.local_cluster import LocalCluster, on_signals
 from tests.live_bridge.tools.processes import stub
 async def main():
     folder = Path(sys.argv[1])

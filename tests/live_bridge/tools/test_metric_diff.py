@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from live_bridge.tools.metric_diff import (
+from live_bridge.tools.compare.metric_diff import (
     BOUNDS,
     Comparison,
     MetricDiff,
@@ -20,7 +20,7 @@ from live_bridge.tools.metric_diff import (
     floor_s,
     makespan_s,
 )
-from live_bridge.tools.scenario import FAILED, UNFINISHED, RunResult, with_details
+from live_bridge.tools.traffic.scenario import FAILED, UNFINISHED, RunResult, with_details
 from tests.live_bridge.episodes import HORIZON_S, asks, episode, result
 from wwwserve.agents.evaluation.metrics import METRICS, measure
 
@@ -91,7 +91,9 @@ def test_more_repetitions_leave_less_to_noise() -> None:
 @pytest.mark.long
 def test_noise_is_what_separate_plays_of_the_simulator_differ_by(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of plays that differ by chance alone, about one in twenty lies outside two standard deviations."""
-    monkeypatch.setattr("live_bridge.tools.metric_diff.busiest_load", lambda *_: 0.5)  # it takes longest, and is not asked about
+    monkeypatch.setattr(
+        "live_bridge.tools.compare.metric_diff.busiest_load", lambda *_: 0.5
+    )  # it takes longest, and is not asked about
     outside = 0
     simulated = [result(DEMAND, seed=seed, spread=0.03) for seed in range(20)]
     for seed in range(100, 160):
@@ -110,7 +112,7 @@ def test_a_metric_in_which_noise_is_greater_than_its_bound_is_named() -> None:
     ("load", "limit", "ttft"), [(0.3, 0.05, 0.05), (0.7, 0.05, 0.05), (0.71, 0.10, None), (0.9, 0.10, None), (0.91, None, None)]
 )
 def test_bounds_follow_the_load(load: float, limit: float | None, ttft: float | None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("live_bridge.tools.metric_diff.busiest_load", lambda *_: load)
+    monkeypatch.setattr("live_bridge.tools.compare.metric_diff.busiest_load", lambda *_: load)
     found = compared(result(DEMAND))
     assert found.load == pytest.approx(load)
     wanted = {"latency_s_mean": limit, "latency_s_p99": limit, "ttft_s_mean": ttft, "slo_attainment": 0.03, "makespan_s": 0.03}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from live_bridge.tools.node_lag import MAX_LAG_S, WINDOW, HostTooSlowError, NodeLag
+from live_bridge.tools.traffic.node_lag import MAX_LAG_S, WINDOW, HostTooSlowError, NodeLag
 
 
 def test_a_short_stall_is_ignored_and_a_lasting_lag_is_not():

@@ -14,12 +14,13 @@ from live_bridge.clock import Clock
 from live_bridge.config import node_settings
 from live_bridge.engine.process import environment_of
 from live_bridge.errors import UserError
-from live_bridge.tools import doctor, hardware, real_engines
+from live_bridge.tools import doctor
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.compare_simulator import simulate_until_due
-from live_bridge.tools.load_generator import LoadGenerator, Target
-from live_bridge.tools.local_cluster import reserve_ports
-from live_bridge.tools.metric_diff import numbers
+from live_bridge.tools.cluster import hardware, real_engines
+from live_bridge.tools.cluster.local_cluster import reserve_ports
+from live_bridge.tools.compare.compare_simulator import simulate_until_due
+from live_bridge.tools.compare.metric_diff import numbers
+from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
 from tests.live_bridge.episodes import asks, episode
 from tests.live_bridge.serving import serving
 from tests.live_bridge.tools import gpu_host

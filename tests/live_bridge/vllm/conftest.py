@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.vllm.servers import PATIENCE_S, ROOT, make_model, reason_to_skip, serving
 
 

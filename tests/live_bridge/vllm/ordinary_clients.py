@@ -8,9 +8,9 @@ import orjson
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
-from live_bridge.tools.clients import CHAT, OrdinaryClients
-from live_bridge.tools.load_generator import LoadGenerator, Target
-from live_bridge.tools.scenario import ClientSpec, RequestSpec, with_details
+from live_bridge.tools.traffic.clients import CHAT, OrdinaryClients
+from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
+from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec, with_details
 
 PROMPT = 60
 DEMAND = [

@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.live.engines import ENVIRONMENT, NAMED, ON_CORE
 from live_bridge.engine.process import EngineProcess, command
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 
 ROOT = Path(__file__).parents[3]
 PYTHON = Path(os.environ.get("VLLM_PYTHON", ROOT / ".venv-vllm" / "bin" / "python"))

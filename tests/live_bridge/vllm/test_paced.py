@@ -15,10 +15,10 @@ from live_bridge.config import load_profile
 from live_bridge.engine.prometheus import MetricsPage
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
-from live_bridge.tools.load_generator import LoadGenerator, Target
-from live_bridge.tools.local_cluster import LocalCluster, node, reserve_ports
-from live_bridge.tools.real_engines import choose_clients
-from live_bridge.tools.scenario import FINISHED, RequestSpec, with_details
+from live_bridge.tools.cluster.local_cluster import LocalCluster, node, reserve_ports
+from live_bridge.tools.cluster.real_engines import choose_clients
+from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
+from live_bridge.tools.traffic.scenario import FINISHED, RequestSpec, with_details
 from tests.live_bridge.episodes import episode
 from tests.live_bridge.vllm.ordinary_clients import DEMAND, assert_exact_lengths
 from tests.live_bridge.vllm.servers import PATIENCE_S, PYTHON, reason_to_skip

@@ -12,7 +12,7 @@ from live_bridge.config import load_profile
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.process import EngineProcess
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.vllm.servers import PYTHON, reason_to_skip, running
 
 pytestmark = pytest.mark.live

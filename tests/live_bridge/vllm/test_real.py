@@ -19,8 +19,8 @@ from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.engine.metrics import EngineLoad, MissingMetricError, read
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from live_bridge.tools.clients import OrdinaryClients, probe
-from live_bridge.tools.load_generator import Target
+from live_bridge.tools.traffic.clients import OrdinaryClients, probe
+from live_bridge.tools.traffic.load_generator import Target
 from tests.live_bridge.api.helpers import broken, job_of
 from tests.live_bridge.vllm.ordinary_clients import assert_exact_lengths
 

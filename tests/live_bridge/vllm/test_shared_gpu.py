@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from benchmarks.live.engines import download
-from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.engine.helpers import node_with, pids
 from tests.live_bridge.real_nodes import PATIENCE_S
 from tests.live_bridge.vllm.servers import CLIENTS, FOLDER, PYTHON, ROOT, reason_to_skip

@@ -1,0 +1,1 @@
+"""The learners, and the loop through which they log and resume."""

@@ -1,0 +1,225 @@
+"""The settings of a training run with the checks before it starts. Those of one kind of run are in recipes.py."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from wwwserve.agents.evaluation.episodes import check_tables
+from wwwserve.agents.evaluation.metrics import AS_TRAINED_METRICS, BUYER_METRICS, METRICS, RELATIVE
+from wwwserve.agents.training.config.derived_defaults import defaults_in, derive
+from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.agents.training.config.settings import Learner, MappoLearner, ReserveLearner
+from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
+from wwwserve.agents.training.stored.readings import restore_readers
+from wwwserve.agents.training.stored.resume import resume_path, run_folder_of, with_stored_settings
+from wwwserve.conf import read_yaml
+from wwwserve.conf.command_line import market_of
+from wwwserve.conf.unused import Unused
+from wwwserve.conf.validation import names_its_file, warn_once
+from wwwserve.envs.config_files import scenario
+from wwwserve.envs.demand import lengths
+from wwwserve.envs.selection import Selection
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, game_of
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
+from wwwserve.market.quote_function import QuoteFunction
+
+if TYPE_CHECKING:
+    from wwwserve.agents.training.algorithms.loop import Trained
+    from wwwserve.envs.mixture import TrainingBatch
+
+ELASTIC_BASELINES = tuple(name for name in ELASTIC.other_baselines if name != "cache_aware")
+FLEET_BASELINES = FLEET.other_baselines
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunConfig(RunSettings):
+    """conf/config.yaml and the files of its groups."""
+
+    restore_readers = staticmethod(restore_readers)  # for `configure`
+
+    @staticmethod
+    def complete_overrides(overrides: Sequence[str]) -> Sequence[str]:
+        """Let `configure` restore the settings of the run that `resume=` names."""
+        path = resume_path(overrides)
+        if path is None or not path.exists():
+            return overrides
+        return with_stored_settings(RunConfig, run_folder_of(path), overrides, needs_files=False)
+
+    @staticmethod
+    def log_has_changed(given: str | Mapping[str, object], stored: Mapping[str, object]) -> bool:
+        """Let `configure` warn if a request log no longer gives the lengths that a resumed run has stored."""
+        try:
+            return lengths.resolve(given) != lengths.resolve(stored)
+        except ValueError:  # a log that has just been rotated is empty
+            return True
+
+    def note_defaults(self, keys: Sequence[str]) -> None:
+        """Let `configure` say which values only follow from other settings."""
+        derive(self, keys)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_defaults": defaults_in(self)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        derive(self, vars(self).pop("_defaults", ()))
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        derive(self, defaults_in(self))
+        if self.quote_search and self.quote_search.share is None:
+            share = 0.0 if self.market.elastic or self.is_independent else 0.5
+            object.__setattr__(self, "quote_search", replace(self.quote_search, share=share))
+        if self.is_independent:
+            self._check_independent()
+        metrics = [name for name, metric in METRICS.items() if metric.direction != "neither" and self._measures(name)]
+        if self.scored_metric not in metrics:
+            raise ValueError(
+                f"sweep_metric must be a metric of this run, got {self.sweep_metric}; choose from {', '.join(metrics)}"
+            )
+        check_tables(self, self.table_episodes, "eval_seeds", self.eval_seeds, 1)
+        self._check_scenario()
+        self._check_selection()
+        recipe_of(self).check()
+        if self.seed == self.eval_first_seed:
+            raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
+        self._check_title()
+        try:
+            _ = self.training_env
+        except ValueError as error:
+            raise ValueError(f"agents.decision_interval_s does not fit the scenario: {error}") from None
+        self._check_mixture()
+
+    def _check_mixture(self) -> None:
+        if self.mixture and isinstance(self.agents, MappoLearner):
+            raise ValueError(f"mixture needs a critic of single providers, got agents={self.agents.name}; use agents=ppo")
+        for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
+            key = "mixture" if name in self.mixture else "quote_search.mixture"
+            try:
+                got_s = scenario(name).horizon_s
+            except ValueError as error:
+                if names_its_file(error):
+                    raise
+                raise ValueError(f"{key} cannot be used: {error}") from None
+            if got_s != self.env.horizon_s:
+                raise ValueError(f"{key} needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
+
+    def _check_title(self) -> None:
+        if re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
+            return
+        rule = "must be letters, digits, '.', '_' and '-', since it names a folder"
+        if self.env.name in self.title and re.search(r"[^A-Za-z0-9._-]", self.env.name):
+            raise ValueError(f"env.name {rule}; got {self.env.name}. Write it in ASCII, or name the run with name=NAME")
+        raise ValueError(f"name {rule}; got {self.title}")
+
+    def _check_scenario(self) -> None:
+        env = self.env
+        for key, function in (("reward.function", env.reward.function), ("buyers.choice", env.buyers and env.buyers.choice)):
+            if function and not isinstance(function, str):
+                raise ValueError(f"env.{key} must be package.module:name, which a run can record, got {function!r}")
+
+    def _check_selection(self) -> None:
+        agents = self.agents
+        if not isinstance(agents, Learner):
+            return
+        version = self.market.observation_version
+        if self.env.front_door:
+            version = FLEET_VERSION if self.env.front_door.target else self.market.without_payment().observation_version
+        try:
+            Selection(SIZE_BY_VERSION[version], self.market.markups, agents.heads, agents.fixed_levels, agents.entries)
+        except ValueError as error:
+            raise ValueError(f"agents.{error}") from None
+
+    def _check_independent(self) -> None:
+        conflicts = {
+            "mixture": self.mixture,
+            "env.front_door": self.env.front_door,
+            "quote_search.share": self.quote_search and self.quote_search.share,
+        }
+        refuse_conflicts(conflicts, "needs a policy that all providers share, got agents.independent=true; remove one of the two")
+
+    def unused_settings(self) -> Iterator[Unused]:
+        yield from super().unused_settings()
+        yield from recipe_of(self).unused_settings()
+
+    def _measures(self, metric: str) -> bool:
+        if metric in {"gpu_cost", "engine_starts"}:
+            return bool(self.market.elastic)
+        if metric in AS_TRAINED_METRICS:
+            return self.env.limits.as_trained
+        if metric in BUYER_METRICS:
+            return self.env.buyers is not None
+        return self.env.has_sessions if metric == "cache_hit_rate" else metric not in RELATIVE
+
+    @property
+    def baselines(self) -> list[str]:
+        """The policies that the run is compared with."""
+        return recipe_of(self).baselines()
+
+    def training_batch(self, seed: int, threads: int) -> "TrainingBatch":
+        """Make the networks in which the learner learns."""
+        return self._policy_recipe.batch(seed, threads)
+
+    def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
+        """Learn the quote function that goes with trained levels, if the market has quotes."""
+        from wwwserve.agents.training.quote_stage import learn_quote
+        from wwwserve.agents.training.reporting.tracking import NoTracker
+
+        return learn_quote(self._policy_recipe, trained, NoTracker(), threads, None, None)[0]
+
+    @property
+    def _policy_recipe(self) -> PolicyRecipe:
+        recipe = recipe_of(self)
+        assert isinstance(recipe, PolicyRecipe)
+        return recipe
+
+
+def announce_test_days(run: RunConfig) -> None:
+    """Say where test days reach the training or the score, which any sweeper may be tuning on."""
+    scored = "the score is measured on test days; to compare or tune settings, set"
+    if isinstance(run.agents, ReserveLearner) and run.agents.eval_split == "test":
+        warn_once(f"{scored} agents.eval_split=train")
+    if run.env.recorded and run.env.recorded.split != "train":
+        warn_once(f"{scored} env.recorded.split=train")
+    others = *run.mixture, *((run.quote_search and run.quote_search.mixture) or ())
+    for env in run.env, *map(scenario, others):
+        if isinstance(run.agents, Learner) and env.recorded and env.recorded.split in {"test", "all"}:
+            warn_once(f"{env.name}: recorded.split={env.recorded.split} trains on test days; set it to null to hold them out")
+
+
+def announce_market(run: RunConfig, overrides: Sequence[str], *, is_resumed: bool) -> None:
+    """Say which market the command line of `train` or `tune` has selected, and why."""
+    stored = run.game.market if is_resumed else None
+    warn_once(str(market_of("config", overrides, has_fleet=run.env.front_door is not None, stored=stored)))
+
+
+def keep_shipped_policy(run: RunConfig) -> RunConfig:
+    """Rename a run whose default name would replace the shipped policy of another market."""
+    from wwwserve.agents.policies import registry
+
+    shipped = registry.ROOT / registry.FOLDER / run.title
+    if run.name or not run.output or Path(run.output, run.title).resolve() != shipped or not shipped.is_dir():
+        return run
+    trained_in = read_yaml(shipped / registry.CARD_FILE).get("config", {}).get("market", {})
+    market = run.game.market
+    if market == game_of(trained_in).market:
+        return run
+    name = f"{run.title}_{market}"
+    warn_once(f"name: using {name}, since {shipped} is the policy of another market; to replace that one, set name={run.title}")
+    return replace(run, name=name)
+
+
+def check_fits(run: RunConfig) -> None:
+    """Refuse, before it trains, a run that has no demand or does not fit in memory."""
+    from wwwserve.agents.evaluation.episodes import check_size
+    from wwwserve.envs import memory
+    from wwwserve.envs.sim import tables
+    from wwwserve.market.observation import OBSERVATION_SIZE
+
+    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(DISPATCH.baselines))
+    if isinstance(run.agents, Learner):
+        rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
+        network = tables.network_bytes(run.env, run.market, run.profiles, record=False)
+        memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)

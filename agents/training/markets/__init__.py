@@ -1,0 +1,1 @@
+"""The markets, rewards and teachers that a run learns from."""

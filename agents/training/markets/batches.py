@@ -1,0 +1,61 @@
+"""Builds the batches of a training run, always on training days unless a scenario names its split."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+
+from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner
+from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
+from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.envs.mixture import Mixture, TrainingBatch
+from wwwserve.envs.scenario import Scenario
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.quote_function import QuoteFunction
+
+_AMPLE_CREDIT = 1e8
+
+
+def simulations(first: Scenario, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
+    """Give each scenario the decision interval and the reward of the first. In the open market, it keeps its cost of GPUs."""
+    envs = [first]
+    for other in map(scenario, mixture):
+        costs = other.reward if market.payment else first.reward
+        reward = replace(first.reward, gpu_cost=costs.gpu_cost, gpu_cost_spread=costs.gpu_cost_spread)
+        envs.append(replace(other, decision_interval_s=first.decision_interval_s, reward=reward))
+    return [Simulation(env=env.for_training(), market=market) for env in envs]
+
+
+def windows_of(env: Scenario, span_s: float) -> Scenario:
+    """Cut recorded demand into episodes that begin at any hour."""
+    if env.recorded is None:
+        return env
+    env = replace(env, recorded=replace(env.recorded, any_hour=True))
+    horizon_s = min(env.horizon_s, math.ceil(span_s / env.decision_interval_s) * env.decision_interval_s)
+    return replace(env, horizon_s=horizon_s, arrivals_until_s=min(env.arrivals_until_s, horizon_s))
+
+
+def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
+    """By default, lift the owners' limits on capacity, but keep a node's admission control. Credit does not run out."""
+    env = windows_of(given.env, settings.episode_s)
+    if not settings.keep_limits:
+        env = replace(env, limits=replace(env.limits, target_attainment=TARGET_ATTAINMENT)).for_policy("local_only")
+    return Simulation(env=env, market=replace(given.market, initial_credit=_AMPLE_CREDIT))
+
+
+def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFunction, seed: int, threads: int) -> TrainingBatch:
+    batches = [
+        one.batch(networks=agents.networks, seed=seed, stagger=True, copies=agents.same_demand, threads=threads) for one in given
+    ]
+    for batch in batches:
+        batch.set_quote(quote)
+    return Mixture(batches) if len(batches) > 1 else batches[0]
+
+
+def drawn_batch(env: Scenario, market: MarketConfig, agents: Learner, drawn: DrawnMarkets, seed: int) -> TrainingBatch:
+    template = scenario(drawn.scenario)
+    limits = replace(template.limits, reserve=drawn.reserve)
+    reward = replace(env.reward, gpu_cost_spread=1.0)
+    template = replace(template, limits=limits, reward=reward, decision_interval_s=env.decision_interval_s)
+    given = Simulation(env=replace(env.for_training(), limits=limits), market=market)
+    return DrawnBatch(Simulation(env=template, market=market), given, drawn, agents.networks, agents.same_demand, seed)

@@ -1,0 +1,1 @@
+"""Parts of networks: their inputs, activations and action heads."""

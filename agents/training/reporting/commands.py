@@ -1,0 +1,73 @@
+"""The commands with which a run ends: they try its policy on nodes."""
+
+import os
+import shlex
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.policies.registry import THIS_POLICY, member_folder
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, TARGET, Engines, PolicyCard, resolve_setup
+from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.conf import names
+from wwwserve.envs import config_files
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+
+
+def next_commands(run: RunSettings, policy: Path, folder: Path, reserve: str | None = None) -> str:  # noqa: ARG001 - the card has it
+    """Return the commands that check a policy against the simulator, and that serve it as it was trained."""
+    _write_market(run, folder)
+    path = _as_argument(policy)
+    served = _as_argument(member_folder(policy, 0)) if run.is_independent else path
+    serve = _serve(f"{served} --as-trained", folder)
+    if run.env.front_door:
+        return f"{serve} --engine fake"
+    return (
+        f"watch it: live_bridge up --policy {path} --as-trained\n"
+        f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'} --as-trained\n"
+        f"{serve}"
+    )
+
+
+def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: dict[str, Any]) -> str:
+    """Serve on the engine of the scenario's first provider. Another policy needs the settings that this one's card states."""
+    market = _write_market(run, folder)
+    first = run.env.providers[0]
+    profile = first.profiles[0]
+    cost = run.profiles[profile].cost_per_hour if first.cost_per_hour is None else first.cost_per_hour
+    engine = f"--profile {shlex.quote(profile)} engine.cost_per_hour={cost:g}"
+    if advice["policy"] == THIS_POLICY:
+        return f"{_serve(f'{_as_argument(policy)} --as-trained', folder)} {engine}"
+    card = replace(PolicyCard.read(str(policy)), reserve=advice["reserve"])
+    settings = resolve_setup("serve", [card], {AS_TRAINED: True}, engines=Engines(are_fake=True)).settings
+    del settings[MISS_COST]  # it follows the ledger's rate
+    if settings[TARGET] == TARGET_ATTAINMENT and not settings["capacity.min_running"]:  # once set, it keeps the engine running
+        del settings[TARGET], settings["capacity.min_running"]
+    words = [f"{key}={value:g}" if isinstance(value, float) else f"{key}={value}" for key, value in settings.items()]
+    return f"{_serve(advice['policy'], folder)} {engine} market={market} {shlex.join(words)}"
+
+
+def _serve(policy: str, folder: Path) -> str:
+    data_dir = _as_argument(folder / "node")  # the ledger in the default one may have other terms
+    return f"serve it: live_bridge serve --policy {policy} --data-dir {data_dir} --engine fake"
+
+
+def shipped_market(run: RunSettings) -> str | None:
+    return next((name for name in names("market") if config_files.terms(name) == run.market), None)
+
+
+def _write_market(run: RunSettings, folder: Path) -> str:
+    """Name the terms of a run. Those that no shipped market has are written to its folder."""
+    if name := shipped_market(run):
+        return name
+    write_whole(folder / "market.yaml", yaml.safe_dump(asdict(run.market), sort_keys=False).encode())
+    return _as_argument(folder / "market.yaml")
+
+
+def _as_argument(path: Path) -> str:
+    if path.resolve().is_relative_to(Path.cwd()):
+        path = Path(os.path.relpath(path))
+    return shlex.quote(path.as_posix())  # after a training on Windows, nodes run in WSL

@@ -1,0 +1,137 @@
+"""Tracks a run in Weights & Biases: online with an API key, else offline. All files of wandb go to the run's folder."""
+
+import math
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import wandb
+
+from wwwserve import former_names
+from wwwserve.agents.training.config.settings import Wandb
+from wwwserve.agents.training.reporting.tracker import Row, Run
+from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.wandb_mode import choose_mode as choose_mode  # noqa: PLC0414 - programs import it from here
+from wwwserve.wandb_mode import finish_run, resolved, start_run
+
+STEP = "global_step"
+"""The x axis of every chart: agent-steps."""
+_LEARNER_STEP = "learner_step"
+"""The step of the learner's last update. The quote search counts on from there, so STEP can be higher."""
+_QUOTE_STEP = "quote_step"
+"""How far the search for the latest levels has come. STEP falls back to the learner's for the evaluation."""
+
+
+class WandbTracker:
+    """One W&B run."""
+
+    def __init__(self, settings: Wandb, folder: Path, run: Run) -> None:
+        self._environment = _Environment(folder)
+        try:
+            self._run = _start(settings, folder, run)
+        except BaseException:
+            self._environment.restore()
+            raise
+        self._run.define_metric(STEP)
+        self._run.define_metric(_LEARNER_STEP, hidden=True)
+        self._run.define_metric(_QUOTE_STEP, hidden=True)
+        self._run.define_metric("*", step_metric=STEP)
+        self.id: str | None = self._run.id
+        self.where: str | None = str(Path(self._run.dir).parent) if self._run.offline else self._run.url
+        self._finished = False
+        self._uploaded_step = -1  # by earlier starts of this run
+        self._uploaded_learner_step = -1
+        self._uploaded_quote_step: float = -1
+        if self._run.offline:
+            sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
+        elif run.history is not None:  # after a kill, the server may be behind the checkpoint or ahead of it
+            self._uploaded_step = self._run.summary.get(STEP, -1)
+            self._uploaded_learner_step = self._run.summary.get(_LEARNER_STEP, self._uploaded_step)
+            has_searched = self._run.summary.get("quote/reward_mean") is not None
+            is_over = has_searched and self._uploaded_step == self._uploaded_learner_step  # 0.12.0 has no _QUOTE_STEP
+            self._uploaded_quote_step = self._run.summary.get(_QUOTE_STEP, math.inf if is_over else self._uploaded_step)
+        for values, step in run.history or ():  # offline, all of it: a signal may have truncated the files of earlier starts
+            if step > self._uploaded_step:
+                self.log(values, step)
+
+    def log(self, values: Mapping[str, float], step: int) -> None:
+        if "train/wall_s" in values:
+            if step <= self._uploaded_learner_step:
+                return
+            self._uploaded_quote_step = step  # new levels get a new quote search
+            values = {**values, _LEARNER_STEP: step, _QUOTE_STEP: step}
+        if "quote/reward_mean" in values:
+            if step <= self._uploaded_quote_step:
+                return
+            values = {**values, _QUOTE_STEP: step}
+        if "curve/welfare" in values and step < self._uploaded_learner_step:
+            return
+        self._run.log({**values, STEP: step})
+
+    def table(self, name: str, columns: Sequence[str], rows: Sequence[Row], step: int) -> None:
+        self._run.log({name: wandb.Table(columns=list(columns), data=[list(row) for row in rows]), STEP: step})
+
+    def picture(self, name: str, path: Path, step: int) -> None:
+        self._run.log({name: wandb.Image(str(path)), STEP: step})
+
+    def artifact(self, path: Path, name: str, metadata: Mapping[str, Any], step: int) -> None:
+        """Keep a policy as an artifact of type model; W&B links it to this run as its maker."""
+        kept = wandb.Artifact(name, type="model", metadata=dict(metadata))
+        for file in sorted(path.rglob("*")):
+            if file.is_file():
+                kept.add_file(str(file), name=file.relative_to(path).as_posix())
+        self._run.log_artifact(kept, aliases=["latest", f"step-{step}"])
+
+    def finish(self, *, failed: bool = False) -> None:
+        if self._finished:
+            return
+        self._finished = True
+        try:
+            finish_run(self._run, int(failed))
+        finally:
+            self._environment.restore()
+
+
+def _start(settings: Wandb, folder: Path, run: Run) -> Any:
+    theirs = resolved()
+    tags = (*run.tags, *settings.tags, *(theirs.run_tags or ()))
+    options: dict[str, Any] = {} if "WANDB_CONSOLE" in os.environ else {"console": "off"}  # the progress bar would fill the log
+    if run.config.get("resume") == AUTO:
+        options["finish_timeout"] = 20.0  # Slurm and Kubernetes kill a job 30 s after SIGTERM
+    return start_run(
+        settings.mode,
+        options,
+        project=settings.project or theirs.project or "wwwserve",
+        entity=settings.entity,
+        group=settings.group or theirs.run_group or run.group,
+        job_type=theirs.run_job_type or run.job_type,
+        name=theirs.run_name or run.name,
+        tags=list(dict.fromkeys(tags)),
+        config={**run.config, "source": run.source._asdict()},
+        dir=os.environ.get("WANDB_DIR") or str(folder),
+        id=run.resumed_id,
+        resume="allow" if run.resumed_id else None,
+    )
+
+
+class _Environment:
+    """Sets wandb's folders to the run's folder, unless the user has set them, until `restore`."""
+
+    def __init__(self, folder: Path) -> None:
+        wanted = {
+            "WANDB_CACHE_DIR": str(folder / "wandb" / "cache"),
+            "WANDB_DATA_DIR": str(folder / "wandb" / "data"),
+            "WANDB_DISABLE_WEAVE": "true",  # it takes our package `agents` for another one and advertises
+        }
+        self._ours = {name: value for name, value in wanted.items() if name not in os.environ}
+        os.environ.update(self._ours)
+
+    def restore(self) -> None:
+        """Restore the environment variables."""
+        for name in self._ours:
+            os.environ.pop(name, None)
+
+
+former_names.restore(__name__)

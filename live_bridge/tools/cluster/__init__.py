@@ -1,0 +1,1 @@
+"""Nodes and engines as processes on this host."""

@@ -1,0 +1,1 @@
+"""Simulated episodes, and the clients that send their requests to nodes."""
