@@ -162,6 +162,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "q_learners": collusion.learners_table,
     "scarcity": collusion.scarcity_table,
     "reserve": reserve.table,
+    "default_saving": reserve.default_saving,
     "reserve_savings": reserve.savings,
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,

@@ -16,6 +16,16 @@ from tests.programs import EXAMPLES, check_evaluates_and_serves, check_q_learnin
 from wwwserve.agents.evaluation import evaluate
 
 
+@pytest.mark.long
+def test_the_first_episode_prints_what_the_readme_shows_without_compiling_or_warning(tmp_path: Path) -> None:
+    environment = {name: value for name, value in os.environ.items() if name != "RULES"} | {"NUMBA_CACHE_DIR": str(tmp_path)}
+    done = subprocess.run(
+        [sys.executable, EXAMPLES / "first_episode.py"], env=environment, capture_output=True, text=True, check=True
+    )
+    assert f"```text\n{done.stdout}```" in (EXAMPLES.parent / "README.md").read_text("utf-8")
+    assert not done.stderr and not [*tmp_path.rglob("*.nbc")]
+
+
 @pytest.mark.e2e
 def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
     pytest.importorskip("supersuit", reason="needs `pip install supersuit`, and a C compiler for that")

@@ -44,8 +44,8 @@ def leaderboard_table() -> str:
     scores = open_scores()
     rows = []
     for name in sorted(scores, key=lambda name: -scores[name]["welfare"].mean()):
-        gain = "" if name == CENTRAL_RULE else cell(lead(scores, name, CENTRAL_RULE), "+,.0f")
+        gain = "" if name == NODE_RULE else cell(lead(scores, name, NODE_RULE), "+,.0f")
         rows.append(["`paper`, tuned" if name == TUNED else f"`{name}`", *format_means(scores[name]), gain])
-    table = markdown(["policy", "attainment", "GPU cost", "welfare", f"minus `{CENTRAL_RULE}`"], rows)
+    table = markdown(["policy", "attainment", "GPU cost", "welfare", "lead over the rival"], rows)
     by_seed = " / ".join(f"{welfare:,.0f}" for welfare in scores["ppo"]["welfare"].mean(axis=1))
     return f"{table}\n\nThe welfare of `ppo` by training seed is {by_seed}."

@@ -33,7 +33,7 @@ def _release_note(results: Mapping[str, Any]) -> str:
 
 
 def headline_table(results: Mapping[str, Any]) -> str:
-    """Write the README's summary of a published check."""
+    """Write the leads of a published check's policy."""
     summary = summary_of(results)
 
     def means(role: str) -> list[str]:
@@ -47,8 +47,7 @@ def headline_table(results: Mapping[str, Any]) -> str:
         ["control", *means("control"), lead("control", CONTROL_LEVEL)],
         ["always on", *means("baseline"), lead("baseline", LEVEL)],
     ]
-    table = markdown(["policy", "attainment", "GPU cost", "lead of the trained policy, in welfare"], rows)
-    return f"{table}\n\n{_release_note(results)}"
+    return markdown(["policy", "attainment", "GPU cost", "lead of the trained policy, in welfare"], rows)
 
 
 def check_tables(results: Mapping[str, Any]) -> str:

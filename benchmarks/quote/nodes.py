@@ -39,6 +39,8 @@ METRICS = {
     "gpu_cost": ("GPU cost, %", 100, ".1f"),
 }
 """Label, scale and format."""
+LABELS = {"ppo_wwwserve": "make train"}
+"""The shipped policy of that name plays another game."""
 
 
 def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:
@@ -85,7 +87,7 @@ def play(
 
 def table(results: Found) -> str:
     episodes = results["episodes"]
-    names = [run["policy"] for run in episodes[0]["runs"]]
+    names = [LABELS.get(run["policy"], run["policy"]) for run in episodes[0]["runs"]]
 
     def values(policy: int, key: str) -> Array:
         """Return (2, episodes): on nodes, and in the simulator."""

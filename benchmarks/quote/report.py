@@ -16,7 +16,7 @@ ROUTER = "ppo_router"
 TRAINED = "python train.py"
 CONSTANT = "constant:4-1-0-1"
 OTHER_RULES = {
-    NODE_RULE: f"best rule that a node can run, `{NODE_RULE}`",
+    NODE_RULE: f"the rival, `{NODE_RULE}`",
     "always_on": "shared GPUs, always on",
     "hpa": "Kubernetes' HPA",
     "paper": "the paper's rules",
@@ -36,7 +36,7 @@ def _lead(own: Metrics, other: Metrics) -> str:
 
 
 def headline(results: Found) -> str:
-    rule = metrics_of(results, CENTRAL_RULE, "formula")
+    rule = metrics_of(results, NODE_RULE, "formula")
     pairs = {
         ROUTER: f"**shipped `{ROUTER}`**",
         "ppo": "**PPO** (`make train`)",
@@ -47,17 +47,17 @@ def headline(results: Found) -> str:
     rows = []
     for name, label, quote in entries:
         own = metrics_of(results, name, quote)
-        gain = "" if (name, quote) == (CENTRAL_RULE, "formula") else _lead(own, rule)
+        gain = "" if name == NODE_RULE else _lead(own, rule)
         rows.append([label, "none" if name in {"hpa", "paper"} else quote, *format_means(own), gain])
-    return markdown(["policy", "quote", "attainment", "GPU cost", "welfare", "lead over the central rule"], rows)
+    return markdown(["policy", "quote", "attainment", "GPU cost", "welfare", "lead over the rival"], rows)
 
 
 def verdict() -> str:
     """Write the README's table, from three studies."""
     free, served = map(kept, ("simulator/quote", "simulator/as-trained"))
     labels = {
-        ROUTER: f"**shipped `{ROUTER}`**",
         "ppo": "**PPO** (`make train`)",
+        ROUTER: f"shipped `{ROUTER}`",
         CENTRAL_RULE: "best central autoscaler",
     } | OTHER_RULES
     trained = {ROUTER: ROUTER, "ppo": TRAINED}
@@ -66,12 +66,12 @@ def verdict() -> str:
     for name, label in labels.items():
         own = metrics_of(free, name, "learned" if name in trained else "formula")
         leads = (
-            _lead(own, metrics_of(free, NODE_RULE, "formula")) if name != NODE_RULE else "0",
             lead_over_rival(served, trained[name], AS_TRAINED) if name in trained else "",
             on_nodes.get(name, ""),
+            _lead(own, metrics_of(free, NODE_RULE, "formula")) if name != NODE_RULE else "0",
         )
-        rows.append([label, *format_means(own)[:2], *leads])
-    return markdown(["policy", "attainment", "GPU cost", "lead without limits", "served as trained", "on nodes' schedulers"], rows)
+        rows.append([label, *leads, *format_means(own)[:2]])
+    return markdown(["lead of", "served as trained", "on nodes' schedulers", "without limits", "attainment", "GPU cost"], rows)
 
 
 def _lead_on_nodes(name: str) -> str:

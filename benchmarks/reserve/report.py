@@ -65,6 +65,14 @@ def savings(results: Results) -> str:
     return f"Paired by market, the learned reserve's GPU cost is {formula} below the formula's, and {rule} below the rule's."
 
 
+def default_saving(results: Results) -> str:
+    attainment, cost, _ = _against(results["days"], "default", _BASELINE)
+    return (
+        f"Default nodes, with `ppo_provider_v4` and the learned reserve, save {_with_interval(-cost, '.0%')} of the GPU cost of "
+        f"always on. In the worst of these markets, they lose {-attainment.min():.1f} points of attainment."
+    )
+
+
 def live_table(results: Results) -> str:
     worlds = {world: results[world] for world in ("simulated", "live")}
     rows = [[world, f"{one['slo_attainment']:.1%}", f"{one['gpu_cost']:.3f}"] for world, one in worlds.items()]

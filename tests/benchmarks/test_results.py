@@ -188,6 +188,12 @@ def test_the_readme_has_no_handwritten_table_of_figures() -> None:
     assert not re.findall(r"\| *[-+]?\d.*", handwritten), "put figures between the marks of `make results`"
 
 
+def test_the_readme_repeats_the_measured_saving_of_default_nodes() -> None:
+    saving, _, _, lost = re.findall(r"\b\d[\d.]*%?", results.TABLES["default_saving"](kept("simulator/reserve")))
+    readme = " ".join((ROOT / "README.md").read_text("utf-8").split())
+    assert f"save {saving} of the GPU cost" in readme and f"at most {lost} points" in readme
+
+
 def test_each_generated_table_stands_once() -> None:
     marks = [match.group("kind", "name") for page in PAGES for match in results.MARK.finditer(page.read_text("utf-8"))]
     assert len(marks) == len(set(marks))
