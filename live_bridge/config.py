@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from live_bridge.deployment.user_code import import_user_code
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
-from wwwserve.agents.policies.registry import CLASS, split_quote
+from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
 from wwwserve.agents.policies.registry import TARGET_POLICY as TARGET_POLICY  # noqa: PLC0414
@@ -664,7 +664,9 @@ def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
     listed = [one.engine for one in settings.per_engine()]
     are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
     folder, default = Path(settings.data_dir), defaults()["market"]
-    cards = [_card_of(settings)] if "policy" in chosen else []
+    founds_network = settings.members.address is not None and "market" not in chosen and not _stored_market(folder, default)
+    is_card_required = settings.capacity.as_trained or founds_network
+    cards = [_card_of(settings.policy, is_required=is_card_required)] if "policy" in chosen else []
     training = cards[0].training or cards[0].fleet_training if cards else None
     if cards and settings.capacity.as_trained and "market" not in chosen:
         stored = _market_of_ledger(folder, default)
@@ -774,18 +776,22 @@ def advised_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     return _default_policy(replace(settings, policy=defaults()["policy"]), terms)
 
 
-def _card_of(settings: NodeSettings) -> PolicyCard:
-    name = split_quote(settings.policy)[0]
+def _card_of(policy: str, *, is_required: bool) -> PolicyCard:
     try:
-        card = PolicyCard.read(settings.policy)
+        card = PolicyCard.read(policy)
     except ConfigError:
-        if settings.capacity.as_trained:
+        if is_required:
             raise
-        card = PolicyCard(settings.policy)  # loading the policy reports it
+        card = PolicyCard(policy)  # loading the policy reports it
+    return replace(card, price_check=_sets_prices)
+
+
+def _sets_prices(policy: str) -> bool:
+    name = split_quote(policy)[0]
     if CLASS.fullmatch(name):
         with suppress(ConfigError):  # loading the policy reports it, and other commands do not need the class
-            return replace(card, sets_prices=getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION)
-    return card
+            return getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION
+    return sets_prices(policy)
 
 
 SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judges": 1}

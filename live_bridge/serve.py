@@ -7,7 +7,6 @@ import logging
 import os
 import shlex
 import socket
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict
@@ -53,6 +52,7 @@ OPTIONS = {
 }
 """Command-line options for the most common settings."""
 FIRST_PACED_PORT = 8000
+STDERR = 2
 COLLECT = (20_000, 20, 20)
 """Allocations between two runs of the cyclic garbage collector: requests in flight are not garbage."""
 
@@ -75,6 +75,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     for option, key in OPTIONS.items():
         parser.add_argument(option, dest=key, metavar="VALUE", help=f"the setting {key}")
+    parser.add_argument("--a", dest="advertise", help=argparse.SUPPRESS)  # an abbreviation that --as-trained would make ambiguous
     parser.add_argument("settings", nargs="*", metavar="KEY=VALUE", help="any setting below, such as decision_interval_s=2")
 
 
@@ -165,20 +166,29 @@ def _build_node(args: argparse.Namespace) -> "Node":
             # until the terms are known: only this market accepts all settings under `trade`
             args = argparse.Namespace(**vars(args) | {"settings": [*args.settings, "market=open"]})
     settings = node_settings(args.config, overrides(args))  # with the network's terms
+    from live_bridge.factory import prepare_data_dir
     from live_bridge.node import Node
-    from live_bridge.observability import json_logs
 
     market = node_market(merged_settings(args.config, overrides(args)), given_keys(args.config, overrides(args)))
-    _keep_terms(settings, market)
     node = Node(settings, settings_reader(args), market.reason, pending)
-    if pending is None and (command := suggested_command(args, settings)):
-        advice = f"this setup does not suit the policy; to serve it as trained, run: {command}"
-        if sys.stderr.isatty() or settings.log.file:
-            sys.stderr.write(f"{advice}\n")
-        else:  # a program reads the log there, and expects JSON on every line
-            json_logs.configure(settings.log.level, None)
-            logging.getLogger(__name__).info(advice)
+    prepare_data_dir(settings, Path(settings.data_dir))  # and the log, since loading the policy may warn
+    _keep_terms(settings, market)
+    if pending is None:
+        _suggest_command(args, settings)
     return node
+
+
+def _suggest_command(args: argparse.Namespace, settings: NodeSettings) -> None:
+    """Advice must not keep a node from starting: a card may have terms that cannot be served, and a disk may be full."""
+    with suppress(ConfigError, OSError):
+        command = suggested_command(args, settings)
+        if not command:
+            return
+        advice = f"this setup does not suit the policy; to serve it as trained, run: {command}"
+        if settings.log.file or os.isatty(STDERR):
+            os.write(STDERR, f"{advice}\n".encode(errors="replace"))  # text left in a buffer would change the exit status
+        else:  # a program reads the log there, and expects JSON on every line
+            logging.getLogger(__name__).info(advice)
 
 
 def suggested_command(args: argparse.Namespace, settings: NodeSettings) -> str:

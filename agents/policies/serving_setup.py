@@ -4,7 +4,7 @@ A command that runs nodes keeps its released defaults, and follows more of the p
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, Self
@@ -44,7 +44,7 @@ class PolicyCard:
     name: str
     training: Training | None = None  # as a provider
     fleet_training: Training | None = None  # as one operator's fleet
-    sets_prices: bool = False
+    price_check: Callable[[str], bool] | None = None  # whether the policy of a name sets prices; None = it does not
     reserve: str | None = None  # the advised one
 
     @classmethod
@@ -53,7 +53,12 @@ class PolicyCard:
         folder = folder_of(policy)
         card = read_card(folder) if folder else {}
         training = training_in(card)
-        return cls(policy, training, None if training else config_in(card), sets_prices(policy), advised_reserve(card))
+        return cls(policy, training, None if training else config_in(card), sets_prices, advised_reserve(card))
+
+    @property
+    def sets_prices(self) -> bool:
+        """Ask only where it matters: the check may import the operator's code, warn, or raise PolicyError for an unknown name."""
+        return self.price_check is not None and self.price_check(self.name)
 
 
 @dataclass(frozen=True)

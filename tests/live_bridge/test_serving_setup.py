@@ -2,8 +2,11 @@
 
 import argparse
 import json
+import logging
+import os
 import shlex
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -216,3 +219,55 @@ def test_the_suggested_command_suits_the_policy(line: str, expected: str) -> Non
     assert command.removeprefix("live_bridge serve ") == expected
     deployment = load_deployment(served(expected or line), 0)
     assert not [*policy_warnings(deployment.policy, deployment.settings, deployment.terms)]
+
+
+def test_the_shortest_abbreviation_of_advertise_still_works() -> None:
+    assert serve.overrides(parse(serve, "--a http://h:1")) == {"advertise": "http://h:1"}
+
+
+@pytest.mark.parametrize("line", ["--policy ppo_generl", "--policy mine", "--policy mine capacity.miss_cost=1"])
+def test_a_wrong_policy_is_refused_before_it_founds_a_network(line: str) -> None:
+    Path(edited("ppo_general", {}), "card.yaml").write_text("{}")
+    with pytest.raises(ConfigError, match=r"did you mean ppo_general|export the policy again"):
+        served(f"--public h:1 {line}")
+
+
+def test_settings_import_a_policy_class_only_where_it_may_set_prices(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(Path.cwd())
+    Path("heavy_policy.py").write_text("class Policy: ...")
+    served("--policy heavy_policy:Policy")
+    assert "heavy_policy" not in sys.modules
+
+
+@pytest.fixture
+def build_node(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture):
+    """Return a function that prepares a node, and returns its log."""
+    caplog.set_level(logging.INFO, "live_bridge")  # and restore it afterwards
+
+    def build(line: str) -> str:
+        with monkeypatch.context() as patch:
+            patch.setattr(logging.getLogger(), "handlers", [])
+            serve._build_node(parse(serve, f"{line} log.file=node.log"))
+            logging.getLogger().handlers[0].close()
+        return Path("node.log").read_text()
+
+    return build
+
+
+def test_a_warning_about_the_name_of_the_policy_goes_to_the_log(build_node) -> None:
+    edited("ppo_general", {"seed": 7}, "runs/own/copy/ppo_general")
+    assert "runs/own/copy/ppo_general" in json.loads(build_node("--policy ppo_general"))["what"]
+
+
+def test_a_card_with_invalid_terms_gets_no_suggestion_and_no_error(build_node, capfd: pytest.CaptureFixture) -> None:
+    build_node(f"--policy {edited('ppo_router', {'market.duel_rate': 2})}")
+    assert "--as-trained" not in capfd.readouterr().err
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
+def test_a_suggestion_on_a_full_disk_does_not_stop_the_node(build_node, capfd: pytest.CaptureFixture) -> None:
+    build_node("--policy ppo_router")
+    assert "--as-trained" in capfd.readouterr().err
+    with Path("/dev/full").open("wb") as full:
+        os.dup2(full.fileno(), serve.STDERR)  # capfd restores it
+    build_node("--policy ppo_router")

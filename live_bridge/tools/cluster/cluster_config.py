@@ -250,7 +250,7 @@ def _cards_to_follow(policies: Sequence[str], urls: Sequence[str], *, as_trained
             f"warning: the policy releases engines, but {without_secrets(sleepless[0])} has no sleep mode, so this run "
             f"does NOT use the policy's market and scenario; {SLEEP_ADVICE}, or give commands with --engines\n"
         )
-        return [replace(card, training=None, sets_prices=False) for card in cards]
+        return [replace(card, training=None, price_check=None) for card in cards]
     return cards
 
 
