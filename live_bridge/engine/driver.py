@@ -13,7 +13,15 @@ import orjson
 from live_bridge.config import NodeSettings
 from live_bridge.engine import log_files
 from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
-from live_bridge.engine.process import REPORT_S, WITHOUT_DEEP_GEMM, EngineProcess, LaunchError, environment_of, launch_args
+from live_bridge.engine.process import (
+    REPORT_S,
+    WITHOUT_DEEP_GEMM,
+    EngineProcess,
+    LaunchError,
+    blames_deep_gemm,
+    environment_of,
+    launch_args,
+)
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 
@@ -36,7 +44,7 @@ class EngineDriver:
         self.settings, self._client, self._monitor = settings, client, monitor
         self.process: EngineProcess | None = None
         self._start_command: subprocess.Popen[bytes] | None = None  # it may stay in the foreground, as `docker run` does
-        self._variables: dict[str, str] = {}  # that a failed launch has shown to be needed
+        self._variables: dict[str, str] = {}  # that a failed start has shown to be needed
         self._is_launching = False
 
     @property
@@ -137,15 +145,21 @@ class EngineDriver:
 
     def _should_drop_deep_gemm(self) -> bool:
         """An owner's script is first trusted to select a toolkit that can compile it."""
-        is_chosen = "VLLM_USE_DEEP_GEMM" in os.environ or self._variables
-        return not is_chosen and self.process is not None and self.process.has_failed_in_deep_gemm()
+        if "VLLM_USE_DEEP_GEMM" in os.environ or self._variables:
+            return False
+        if self.process is not None:
+            return self.process.has_failed_in_deep_gemm()
+        return self._start_command is not None and blames_deep_gemm(self.settings.engine_file(COMMAND_LOGS["start_command"]))
+
+    def _drop_failed_deep_gemm(self) -> None:
+        if self._should_drop_deep_gemm():
+            LOG.warning("%s: DeepGEMM has failed, so the engine is launched with VLLM_USE_DEEP_GEMM=0", self._monitor.root)
+            self._variables = WITHOUT_DEEP_GEMM
 
     async def _end_process(self) -> None:
         """End the child process, or wait for the end of one that a killed node has left."""
         if self.process is not None:
-            if self._should_drop_deep_gemm():
-                LOG.warning("%s: DeepGEMM has failed, so the engine is launched with VLLM_USE_DEEP_GEMM=0", self.process.url)
-                self._variables = WITHOUT_DEEP_GEMM
+            self._drop_failed_deep_gemm()
             await self.process.stop()
             self.process = None
         elif self.settings.engine.is_launched:
@@ -153,16 +167,18 @@ class EngineDriver:
 
     def _end_start_command(self) -> None:
         if self._start_command is not None:
+            self._drop_failed_deep_gemm()
             _kill(self._start_command)
             self._start_command = None
 
     def _spawn(self, key: str) -> subprocess.Popen[bytes]:
         """Run a command, without a shell. Unlike a subprocess of asyncio, it can outlive the node."""
         args = [*map(str, getattr(self.settings.engine, key))]
+        environment = environment_of(args) | self._variables
         try:
             with log_files.open_log(self.settings.engine_file(COMMAND_LOGS[key])) as out:
                 return subprocess.Popen(
-                    args, stdin=subprocess.DEVNULL, stdout=out, stderr=out, env=environment_of(args), start_new_session=True
+                    args, stdin=subprocess.DEVNULL, stdout=out, stderr=out, env=environment, start_new_session=True
                 )
         except OSError as error:
             raise UserError(f"{key}: {error.filename}: {error.strerror}; name a program on the node's PATH") from None

@@ -154,6 +154,11 @@ def runs_vllm_directly(args: Sequence[str]) -> bool:
     return True
 
 
+def blames_deep_gemm(log: Path) -> bool:
+    """Return whether the first error of a log's latest run comes from DeepGEMM."""
+    return re.search("deep_?gemm|nvcc (version|compilation)", first_error(log), re.IGNORECASE) is not None
+
+
 def can_compile_kernels(min_nvcc: tuple[int, int] = MIN_NVCC) -> bool:
     """Return whether FlashInfer finds the compilers that it needs."""
     nvcc = _find_nvcc(os.environ)
@@ -279,7 +284,7 @@ class EngineProcess:
         return LaunchError(f"{self._named()} ended with status {self.exit_status} before it was ready\n{output}")
 
     def has_failed_in_deep_gemm(self) -> bool:
-        return bool(self.exit_status and re.search("deep_?gemm|nvcc (version|compilation)", first_error(self.log), re.IGNORECASE))
+        return bool(self.exit_status) and blames_deep_gemm(self.log)
 
     def tail(self, lines: int = TAIL_LINES) -> str:
         """Return the last lines of the log."""

@@ -8,6 +8,7 @@ import sys
 import textwrap
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -143,6 +144,7 @@ def test_a_command_that_is_not_there_is_reported(tmp_path: Path) -> None:
 KEEPER = (sys.executable, "-m", "live_bridge.tools.cluster.process_guard")
 NODE = """
 import asyncio, signal, sys
+from contextlib import suppress
 from pathlib import Path
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a job in the background of a shell is born deaf to it
 from live_bridge.engine.process import EngineProcess
@@ -258,3 +260,17 @@ async def test_a_script_that_fails_in_deep_gemm_is_launched_again_without_it(tmp
     start.cancel()
     assert re.findall(r"deep_gemm is (\w+)", driver.process.log.read_text()) == ["unset", "0"]
     await driver.close(has_served=False)
+
+
+@pytest.mark.parametrize("status", [1, 0], ids=["in the foreground", "in the background"])
+async def test_a_start_command_that_fails_in_deep_gemm_runs_without_it_next(tmp_path: Path, monkeypatch, status: int) -> None:
+    monkeypatch.delenv("VLLM_USE_DEEP_GEMM", raising=False)
+    script = f'echo "RuntimeError: deep_gemm is ${{VLLM_USE_DEEP_GEMM-unset}}"; exit {status}'
+    values = {"engine.kind": "vllm", "engine.url": "http://127.0.0.1:8000", "engine.start_command": ["sh", "-c", script]}
+    settings = node_settings(None, values | {"data_dir": str(tmp_path)})
+    driver = EngineDriver(settings, Mock(), AsyncMock(root=""))
+    for _ in range(2):
+        with suppress(UserError):
+            await driver.start()
+        await driver.stop(has_served=False, may_sleep=False)
+    assert re.findall(r"deep_gemm is (\w+)", settings.engine_file("engine_start_command.log").read_text()) == ["unset", "0"]
