@@ -368,7 +368,7 @@ class CompletionsHandler:
         else:
             self._count(outcome)
         attempts = outcome.job.attempts if outcome.job else ()
-        if outcome.result != SUCCESS or len(attempts) > 1:
+        if outcome.result != SUCCESS or len(attempts) > 1 or (attempts and attempts[0].reason):  # a duplicate may have answered
             details = log_ids(record.id, record.client_id) | {"outcome": outcome.result}
             for attempt in attempts:
                 if attempt.reason:
