@@ -1,5 +1,7 @@
 """Refuses settings with which no training on drawn markets can run, before torch is loaded."""
 
+from dataclasses import replace
+
 from wwwserve.agents.policies.registry import find, read_card
 from wwwserve.agents.training.config.settings import DrawnMarkets, ReserveLearner
 from wwwserve.envs.demand.recorded import days
@@ -18,7 +20,7 @@ def check_training(env: Scenario, settings: ReserveLearner) -> None:
     _check_demand("env", env, "agents.demand", settings)
 
 
-def check_drawn_markets(env: Scenario, settings: DrawnMarkets) -> None:
+def check_drawn_markets(env: Scenario, settings: DrawnMarkets, interval_s: float) -> None:
     """Raises ValueError."""
     rule = f"must have limits.target_attainment, got {env.name}; try reserve"
     require(bool(env.limits.target_attainment), f"drawn_markets.scenario {rule}")
@@ -29,6 +31,15 @@ def check_drawn_markets(env: Scenario, settings: DrawnMarkets) -> None:
     shares = settings.env_share + settings.synthetic_share
     require(shares <= 1.0, f"drawn_markets.env_share and synthetic_share must add up to at most 1, got {shares:g}; lower one")
     _check_demand("drawn_markets.scenario", env, "drawn_markets.demand", settings)
+    try:
+        replace(env, decision_interval_s=interval_s)
+    except ValueError as error:
+        raise ValueError(f"agents.decision_interval_s does not fit drawn_markets.scenario: {error}; try 20") from None
+    if settings.env_share < 1.0:
+        rule = f"must divide 60, since drawn markets last whole minutes, got {interval_s:g}; try 20"
+        require(60.0 % interval_s == 0.0, f"agents.decision_interval_s {rule}")
+        rule = f"must have a rate above 0 in the first piece of a schedule, got none in {env.name}; raise one"
+        require(any(group.demand.schedule[0][2] for group in env.providers), f"drawn_markets.scenario {rule}")
 
 
 def _check_demand(env_key: str, env: Scenario, key: str, settings: ReserveLearner | DrawnMarkets) -> None:

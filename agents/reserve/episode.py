@@ -27,7 +27,8 @@ class Totals(NamedTuple):
 
     @property
     def gpu_cost(self) -> np.ndarray:
-        return np.asarray(self.dollars / self.always_on_dollars)
+        """0 while all GPUs are free or offline."""
+        return np.asarray(self.dollars / np.where(self.always_on_dollars > 0.0, self.always_on_dollars, 1.0))
 
 
 class Episode:

@@ -23,7 +23,8 @@ def draw_market(sampler: MarketSampler, settings: ReserveLearner, slot: int) -> 
     draw, hours = (sampler.synthetic, _SYNTHETIC_HOURS) if settings.is_synthetic(slot) else (sampler.recorded, _DAY_HOURS)
     for _ in range(_MAX_DRAWS):
         env = draw(slot, sampler.random.uniform(*hours))
-        if sampler.random.random() < (_BUSY_RPS * env.horizon_s / mean_requests(env, sampler.template.profiles)) ** 2:
+        requests = mean_requests(env, sampler.template.profiles)
+        if not requests or sampler.random.random() < (_BUSY_RPS * env.horizon_s / requests) ** 2:
             break
     if sampler.random.random() < 0.5:
         return env

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from wwwserve.agents.policies.registry import check_markups, folder_of, read_card
+from wwwserve.agents.policies.registry import check_markups, folder_of, markups_of, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner, QuoteSearch, ReserveLearner, SB3Learner
@@ -184,6 +184,7 @@ class DrawnRecipe(PolicyRecipe):
             "mixture": run.mixture,
             "agents.independent": run.is_independent,
             f"agents={agents.name}": agents.name not in {"ppo", "maskable_ppo", "recurrent_ppo"},
+            "env.front_door": run.env.front_door,
             "env.reward.function": run.env.reward.function,
             "env.reward.team_share": run.env.reward.team_share,
             "env.reward.latency": run.env.reward.latency,
@@ -191,7 +192,8 @@ class DrawnRecipe(PolicyRecipe):
             "market.payment=null": not run.market.payment,
         }
         refuse_conflicts(conflicts, _NO_DRAWN_MARKETS)
-        check_drawn_markets(scenario(self.drawn.scenario), self.drawn)
+        interval_s = agents.decision_interval_s or run.env.decision_interval_s
+        check_drawn_markets(scenario(self.drawn.scenario), self.drawn, interval_s)
 
     def unused_settings(self) -> Iterator[Unused]:
         only_scored = "on a training in drawn_markets, only on its evaluation"
@@ -206,6 +208,16 @@ class DrawnRecipe(PolicyRecipe):
     def _batch(self, seed: int, threads: int) -> "TrainingBatch":
         from wwwserve.agents.training.markets.batches import drawn_batch
 
+        drawn, market = self.drawn, self.run.market
+        opponents = {
+            "opponents": drawn.opponents if drawn.opponent_share and drawn.env_share < 1.0 else (),
+            "env_opponents": drawn.env_opponents if drawn.env_share else (),
+        }
+        for key, names in opponents.items():
+            for folder in filter(None, map(folder_of, names)):
+                card = read_card(folder)
+                if len(markups_of(card)) != len(market.markups):  # other markups at as many levels can be played
+                    check_markups(f"drawn_markets.{key}: {folder.name}", card, market)
         return drawn_batch(self.run.training_env, self.run.market, self.agents, self.drawn, seed)
 
 

@@ -50,6 +50,25 @@ def test_episodes_of_env_have_limits_and_count_money_at_face_value():
     assert batch.rewards[:, : gpu.shape[1]] * gpu == pytest.approx(parts["wealth"] - 2 * parts["missed"] - gpu, abs=1e-3)
 
 
+@pytest.mark.long
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+@pytest.mark.parametrize("setting", ["env=waves", "env=paper/join", "env.reward.gpu_cost=0"])
+def test_episodes_of_env_need_no_opponents_and_allow_absent_providers_and_free_gpus(setting):
+    drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0", "env_opponents=[]"))
+    batch = run_of(setting, *drawn).training_batch(0, 1)
+    is_online = batch.observations[..., AT.online] > 0
+    for _ in range(5):
+        batch.step(within_mask(np.array([4, 1, 4, 4]), batch.masks.reshape(-1, 20)).reshape(2, -1, 4))
+    assert np.isfinite(batch.rewards).all() and batch.rewards[is_online].any() and not batch.rewards[~is_online].any()
+
+
+@pytest.mark.long
+def test_an_opponent_with_fewer_price_levels_is_refused_by_its_key():
+    run = run_of("market=fine-prices", "agents.warm_start=null", "drawn_markets.opponents=[ppo_provider]")
+    with pytest.raises(ConfigError, match="drawn_markets.opponents: ppo_provider"):
+        run.training_batch(0, 1)
+
+
 @pytest.mark.parametrize(
     ("setting", "error"),
     [
@@ -59,6 +78,8 @@ def test_episodes_of_env_have_limits_and_count_money_at_face_value():
         ("drawn_markets.env_share=1", "env_share and synthetic_share must add up to at most 1"),
         ("+env.reward.latency=1", "env.reward.latency does not work beside drawn_markets"),
         ("agents.warm_start=null agents.imitation.enabled=true", "imitation.enabled does not work beside drawn_markets"),
+        ("agents.decision_interval_s=200", "decision_interval_s must divide 60"),
+        ("env=fleets market=open", "front_door does not work beside drawn_markets"),
         ("mixture=[waves-chat]", "mixture does not work beside drawn_markets"),
     ],
 )

@@ -35,6 +35,16 @@ def test_any_number_of_networks_and_providers_can_be_learned_from(tmp_path: Path
     assert all(np.isfinite(value).all() for value in weights(trained).values())
 
 
+def test_a_rollout_without_online_providers_changes_no_weight(tmp_path: Path) -> None:
+    absent = np.ones((NETWORKS, PROVIDERS), bool)
+    once, twice = (
+        train(tmp_path, batch=FakeBatch(NETWORKS, PROVIDERS, absent=absent), steps=rollouts * NETWORKS * PROVIDERS * ROLLOUT)
+        for rollouts in (1, 2)
+    )
+    assert twice.steps == 2 * once.steps
+    np.testing.assert_equal(weights(once), weights(twice))
+
+
 def naive(rewards: Any, values: Any, after: Any, ended: Any, gamma: float, lam: float) -> np.ndarray:
     """The sum over later surprises, written out."""
     steps, networks, providers = rewards.shape

@@ -1,11 +1,15 @@
 """`wwwserve train preset=reserve`."""
 
+import numpy as np
 import pytest
 
+from wwwserve.agents.reserve.episode import Totals
+from wwwserve.agents.reserve.objective import draw_market
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.run import train
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
+from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.reserve_model import CARD_FILE, load_reserve
 
 
@@ -22,6 +26,16 @@ def test_an_owner_trains_and_exports_a_reserve_on_their_own_counts(tmp_path, cap
     assert card["days"] == ["counts, day 0"]
     assert card["scores"]["this reserve"]["gpu_cost"] <= card["scores"]["always_on"]["gpu_cost"] == 1.0
     assert "train/gpu_cost" in (tmp_path / "run" / "metrics.csv").read_text()
+
+
+def test_free_gpus_have_no_cost():
+    assert Totals(*np.zeros((5, 2))).gpu_cost.tolist() == [0.0, 0.0]
+
+
+def test_a_group_without_demand_can_be_drawn():
+    run = configure(RunConfig, ["preset=reserve", "env.providers.0.demand.schedule=[[2400,0,0]]"])
+    env = draw_market(MarketSampler(run, [], 0), run.agents, 0)
+    assert not any(high for _, _, high in env.providers[0].demand.schedule)
 
 
 @pytest.mark.parametrize(

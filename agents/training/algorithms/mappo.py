@@ -216,8 +216,10 @@ class MappoAlgorithm:
         self.actor_adam.param_groups[0]["lr"] = actor_rate
         self.critic_adam.param_groups[0]["lr"] = left * settings.critic_learning_rate
         rollout = self._collect(iterations)
-        batches, explained = self._compute_advantages(rollout)
-        figures = {**self._learn(batches), "explained_variance": explained, "learning_rate": actor_rate}
+        figures = {}
+        if rollout.own.sum() > 1:  # advantages are normalised, which takes two rows of online providers
+            batches, explained = self._compute_advantages(rollout)
+            figures = {**self._learn(batches), "explained_variance": explained, "learning_rate": actor_rate}
         figures = {f"learner/{name}": value for name, value in figures.items()}
         iterations.close(iterations.steps + rollout.rewards.numel(), figures)
         if self.league:

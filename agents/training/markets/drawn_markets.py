@@ -51,7 +51,7 @@ def _with_credit(env: Scenario, sampler: MarketSampler, settings: DrawnMarkets) 
 
 
 def _among_strangers(settings: DrawnMarkets) -> DrawnMarkets:
-    """Return the settings for episodes of `env`, which always have opponents and count money at face value."""
+    """Return the settings for episodes of `env`, which always have opponents if any are named, and count money at face value."""
     return replace(
         settings,
         opponents=settings.env_opponents,
@@ -70,11 +70,12 @@ class _Episode:
     def __init__(self, batch: BatchedMarket, settings: DrawnMarkets, random: np.random.Generator) -> None:
         self.batch = batch
         env = batch.scenario
-        self.learners = np.flatnonzero(batch.observations[0, :, AT.online])
+        self.learners = np.arange(batch.providers)  # the rows of offline providers are not learned from
+        online = np.flatnonzero(batch.observations[0, :, AT.online])
         self._opponent = None
-        if settings.opponents and len(self.learners) > 1 and random.random() < settings.opponent_share:
-            count = math.ceil(random.choice(_LEARNER_SHARES) * (len(self.learners) - 1))
-            self.learners = random.permutation(self.learners)[:count]
+        if settings.opponents and len(online) > 1 and random.random() < settings.opponent_share:
+            count = math.ceil(random.choice(_LEARNER_SHARES) * (len(online) - 1))
+            self.learners = random.permutation(online)[:count]
             opponent = load(str(random.choice(settings.opponents)), seed=int(random.integers(_SEEDS)))
             opponent.attach(self.batch)
             self._opponent = opponent.player_in(self.batch)
@@ -167,7 +168,7 @@ class DrawnBatch:
         markups = unsquash(self.observations[..., PRICE_AT.markup], 2.0)
         return dict(zip(TERMS, self._term_sums.sum(axis=0) / self.rewards.size, strict=True)) | {
             "markup": float((markups * is_selling).sum() / max(is_selling.sum(), 1)),
-            "running_share": float(is_selling.sum() / self.observations[..., AT.online].sum()),
+            "running_share": float(is_selling.sum() / max(self.observations[..., AT.online].sum(), 1)),
         }
 
     def close(self) -> None:

@@ -26,7 +26,9 @@ class ShapedReward:
     def __init__(self, batch: BatchedMarket, settings: DrawnMarkets) -> None:
         self.batch, self._settings = batch, settings
         self._gpu_cost = batch.world.net["gpu_cost"][:, None]
-        self._cost_per_s = self._gpu_cost * batch.world.driver["dollars_per_s"].reshape(batch.rewards.shape)
+        cost_per_s = self._gpu_cost * batch.world.driver["dollars_per_s"].reshape(batch.rewards.shape)
+        # Rewards stay unscaled where a GPU is free or absent.
+        self._cost_per_s = np.where(cost_per_s > 0.0, cost_per_s, 1.0 / batch.scenario.decision_interval_s)
         self._last_totals = self._totals()
 
     def _totals(self) -> NDArray[np.float64]:
