@@ -1,18 +1,72 @@
 """Where a run of Weights & Biases goes: as wandb has resolved it from its variables, files and log-in, and never with a prompt."""
 
 import os
+import shlex
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import wandb
 import wandb.errors
 
 from wwwserve.conf import ConfigError
+from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import has_wandb_key
 
 FINISH_TIMEOUT_S = 60.0
 """By default, wandb waits forever for a server that has become unreachable."""
+_MAX_TAG_CHARS = 64
+
+
+class RunEnvironment:
+    """Prepares wandb's variables for a run until `restore`. Make it before `resolved`, which reads them.
+
+    wandb's folders move into the run's folder, unless the user has set them.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        defaults = {
+            "WANDB_CACHE_DIR": str(folder / "wandb" / "cache"),
+            "WANDB_DATA_DIR": str(folder / "wandb" / "data"),
+            "WANDB_DISABLE_WEAVE": "true",  # it takes our package `agents` for another one and advertises
+        }
+        values: dict[str, str | None] = {name: value for name, value in defaults.items() if name not in os.environ}
+        if "WANDB_TAGS" in os.environ:
+            values["WANDB_TAGS"] = ",".join(valid_tags("WANDB_TAGS", os.environ["WANDB_TAGS"].split(","))) or None
+        self._former = {name: os.environ.get(name) for name in values}
+        _set_variables(values)
+
+    def restore(self) -> None:
+        _set_variables(self._former)
+
+
+def _set_variables(values: dict[str, str | None]) -> None:
+    for name, value in values.items():
+        if value is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = value
+
+
+def valid_tags(key: str, tags: Iterable[str]) -> list[str]:
+    """Drop empty tags, and truncate long ones with a warning. wandb refuses the whole run for either."""
+    valid = []
+    for tag in filter(None, tags):
+        if len(tag) > _MAX_TAG_CHARS:
+            rule = f"a W&B tag must have at most {_MAX_TAG_CHARS} characters, got {len(tag)} in {tag!r}"
+            warn_once(f"{key}: {rule}; using the first {_MAX_TAG_CHARS}. Shorten it to choose what is kept")
+        valid.append(tag[:_MAX_TAG_CHARS])
+    return valid
+
+
+def sync_hint(run: Any) -> str:
+    """Say how to upload an offline run. wandb records the files of artifacts, unlike those of the run, by absolute path."""
+    return (
+        f"W&B: offline; to upload this run later: wandb login && wandb sync {shlex.quote(str(Path(run.dir).parent))}\n"
+        "W&B: artifacts need this path; if the folder is moved, tables and policies are uploaded only as files of the run"
+    )
 
 
 def resolved() -> Any:
@@ -57,7 +111,7 @@ def start_run(wanted: str, settings: dict[str, Any], **arguments: Any) -> Any:
     except wandb.errors.Error as error:
         if mode == "offline":
             raise
-        reason = str(error).partition("\n")[0]
+        reason = " ".join(str(error).split())
         if wanted != "auto":
             raise ConfigError(f"tracking.mode={wanted}: {reason}; run `wandb login --relogin`, or take mode=offline") from error
         sys.stderr.write(f"W&B: cannot go online ({reason})\n")

@@ -187,7 +187,7 @@ def job(config: DictConfig) -> float:
                 return score
             undone = [override for override in undoing if override not in undoing_overrides(run)]
             command = command_of([*HydraConfig.get().overrides.task, *undone])
-            return train_in(run, folder, None, command, _hydra_files(config)).score
+            return train_in(run, folder, None, command, _hydra_files(config), _variant(run)).score
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
     except KeyboardInterrupt as stop:
@@ -196,6 +196,17 @@ def job(config: DictConfig) -> float:
             way_on = "; run the same command again to continue"
         sys.stderr.write(f"stopped{way_on}\n")
         sys.exit(exit_status(stop))
+
+
+def _variant(run: RunConfig) -> str | None:
+    """Return the overrides that differ between the runs of a sweep, except those that the run's name shows."""
+    config = HydraConfig.get()
+    if config.mode != RunMode.MULTIRUN:
+        return None
+    skipped = {"seed", "name", *config.job.config.override_dirname.exclude_keys}
+    in_title = () if run.name else (f"env={run.env.name}", f"env.name={run.env.name}", f"agents={run.agents.name}")
+    swept = [override.lstrip("+") for override in config.overrides.task if key_of(override) not in skipped]
+    return ",".join(override for override in swept if override not in in_title) or None
 
 
 def _joining(run: RunConfig, sweep: Path) -> RunConfig:

@@ -55,12 +55,15 @@ def train(
     folder: Path | None = None,
     watch: Callable[[Mapping[str, float], int], None] | None = None,
     command: str | None = None,
+    *,
+    variant: str | None = None,
 ) -> Result:
     """Do one run: train where there is something to learn, export, evaluate beside every baseline, log.
 
     folder   of the run, for checkpoint, metrics, curves and report; None: runs/NAME/TIME, or runs/auto/DIGEST for resume=auto
     watch    called with the metrics and agent-steps of each log entry; an exception ends the run
     command  that does this run again, for the policy's card
+    variant  appended to the run's name in W&B, to tell it from the others of a sweep
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
     check_fits(run)
@@ -74,7 +77,7 @@ def train(
     if run.resume == AUTO and StoredRun(folder).unstamped_release == "0.13.0":
         run = with_dropped_search(run, StoredRun(folder).settings)
     with locked(folder):
-        return train_in(run, folder, watch, command, {})
+        return train_in(run, folder, watch, command, {}, variant)
 
 
 def _auto_folder(run: RunConfig) -> Path:
@@ -120,6 +123,7 @@ def train_in(
     watch: Callable[[Mapping[str, float], int], None] | None,
     command: str | None,
     files: Mapping[str, str],
+    variant: str | None = None,
 ) -> Result:
     """Do `train` in a folder that the caller has locked. `files` are written there unless the run is refused."""
     from wwwserve.agents.training.stages import learn_export_evaluate
@@ -130,10 +134,11 @@ def train_in(
     announce_test_days(run)
     resumed, state = _prepare_folder(run, folder)
     state.legs.append((resumed.steps if resumed else 0, command or default_command(asdict(run))))
+    state.variant = variant or state.variant
     state.write(folder)
     for name, text in files.items():
         write_whole(folder / name, text.encode())
-    tracker = _open_tracker(run, folder, state.tracker_id)
+    tracker = _open_tracker(run, folder, state)
     if watch:
         tracker = WatchedTracker(tracker, watch)
     failed = True
@@ -160,6 +165,8 @@ def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, R
         if changes:
             warn_once(f"resume: {changes}; this run uses the new content, but starts from the same weights")
     state = RunState(tracker_id=tracker_id)
+    if tracker_id:  # a tracked run that continues keeps its name
+        state.variant = RunState.read(earlier).variant
     if resumed:
         legs = RunState.read(earlier).legs or [(0, stored_command(earlier))]
         state.legs = [(start, command) for start, command in legs if start < resumed.steps]
@@ -248,7 +255,7 @@ def _torch_cache(folder: Path) -> Iterator[None]:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Tracker:
+def _open_tracker(run: RunConfig, folder: Path, state: RunState) -> Tracker:
     metrics = MetricsFile(folder / METRICS)
     about = Run(
         name=f"{run.title}_s{run.seed}",
@@ -257,8 +264,9 @@ def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Track
         tags=(run.env.name, run.agents.name),
         config=asdict(run),
         source=source(),
-        resumed_id=resumed_id,
+        resumed_id=state.tracker_id,
         history=metrics.history() if run.resume else None,
+        variant=state.variant,
     )
     return GuardedTracker(lambda: open_tracker(run.tracking, folder, about), metrics)
 

@@ -257,8 +257,9 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
             run = replace(run, agents=replace(run.agents, eval_split="train"))
         trial_folder = folder / f"trial_{trial.number:03}"
         trial_folder.mkdir(exist_ok=True)
+        variant = f"{trial_folder.name}_{study.study_name.rpartition('.')[2]}"  # with the digest of the search
         with (trial_folder / "output.txt").open("w", encoding="utf-8") as text, redirect_stdout(text):
-            return train(run, trial_folder, _pruner(trial, run.agents.steps)).score  # type: ignore[union-attr]
+            return train(run, trial_folder, _pruner(trial, run.agents.steps), variant=variant).score  # type: ignore[union-attr]
 
     study = optuna.create_study(
         study_name=folder.resolve().name,

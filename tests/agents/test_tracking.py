@@ -130,11 +130,12 @@ def offline(tmp_path: Path, mode: str = "auto", **environment: str) -> tuple[sub
     return done, folder
 
 
-def test_wandb_without_a_key_goes_offline_with_one_line_and_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_wandb_without_a_key_goes_offline_with_a_hint_and_leaves_nothing_behind(tmp_path: Path) -> None:
     done, folder = offline(tmp_path)
     assert done.returncode == 0, done.stderr
     (run,) = (folder / "wandb").glob("offline-run-*")
-    assert done.stderr == f"W&B: offline; to upload this run later: wandb login && wandb sync {run}\n"
+    command, note = done.stderr.splitlines()
+    assert command == f"W&B: offline; to upload this run later: wandb login && wandb sync {run}" and "moved" in note
     assert f"where {run}" in done.stdout and "left []" in done.stdout
     for place in ("tmpdir", "home", "cwd"):
         assert list((tmp_path / place).iterdir()) == [], place

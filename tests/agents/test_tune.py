@@ -24,12 +24,14 @@ class FakeRuns:
 
     def __init__(self, stop_at: int | None = None) -> None:
         self.asked: list[Any] = []
+        self.variants: list[str] = []
         self._stop_at = stop_at
 
-    def __call__(self, run: RunConfig, folder: Path, watch: Callable[[Mapping[str, float], int], None]) -> Any:
+    def __call__(self, run: RunConfig, folder: Path, watch: Callable[[Mapping[str, float], int], None], variant: str) -> Any:
         if len(self.asked) == self._stop_at:
             raise KeyboardInterrupt
         self.asked.append(run)
+        self.variants.append(variant)
         for tick in range(1, tune.TICKS + 1):  # each run worse than all before
             watch({"train/reward_mean": -float(len(self.asked))}, tick * run.agents.steps // tune.TICKS)  # type: ignore[union-attr]
         return SimpleNamespace(score=1 - abs(run.agents.gamma - 0.95))  # type: ignore[union-attr]
@@ -39,6 +41,14 @@ def search(monkeypatch: pytest.MonkeyPatch, folder: Path, runs: FakeRuns, *overr
     monkeypatch.setattr(tune, "train", runs)
     space = [] if any(override.startswith("space=") for override in overrides) else [SPACE]
     return tune.main(["env=tiny", "agents=ppo", "tracking=none", *space, f"folder={folder}", *overrides])
+
+
+@pytest.mark.long
+def test_trials_of_all_searches_have_different_names(tmp_path, monkeypatch) -> None:
+    runs = FakeRuns()
+    search(monkeypatch, tmp_path, runs, "trials=2")
+    search(monkeypatch, tmp_path, runs, "trials=1", "agents.epochs=5")
+    assert len(set(runs.variants)) == 3
 
 
 @pytest.mark.e2e

@@ -1,17 +1,24 @@
 """W&B's real client against a server on loopback."""
 
 import os
+import shlex
+import subprocess
+import sys
+from dataclasses import replace
 from pathlib import Path
 from threading import Thread
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 import wandb
+from tracked_run import RUN, use
 from wandb_server import WandbServer
 
 from live_bridge.tools.compare.report import finish_wandb, start_wandb
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.git_info import Source
+from wwwserve.agents.training import cli
 from wwwserve.agents.training.reporting.tracker import Run
 from wwwserve.agents.training.reporting.tracking import GuardedTracker, MetricsFile, open_tracker
 from wwwserve.wandb_mode import choose_mode
@@ -67,6 +74,78 @@ def test_a_refused_key_leaves_a_run_offline_unless_it_must_be_online(server, tmp
     assert list(tmp_path.glob("wandb/offline-run-*/*.wandb"))
     with pytest.raises(ConfigError, match="tracking.mode=online"):
         run("run", "agents=paper tracking.mode=online")
+
+
+@pytest.mark.parametrize("place", ["first place", "second place"])
+def test_an_offline_run_uploads_its_policy_picture_and_table_from_any_place(server, tmp_path, capsys, place):
+    folder = tmp_path / "first place"
+    folder.mkdir()
+    del os.environ["WANDB_DATA_DIR"]
+    use(open_tracker(configure(RunConfig, ["tracking.mode=offline"]).tracking, folder, RUN), folder)
+    command = capsys.readouterr().err.partition("&& ")[2].splitlines()[0]
+    folder.rename(tmp_path / place)
+    subprocess.run([sys.executable, "-m", *shlex.split(command.replace("first place", place))], check=True)
+    assert server.files["/policy-ppo_wwwserve/policy.onnx"] == b"weights"
+    assert "/policy.onnx" in server.files or place != "first place", "the artifact"
+    assert {".png", ".json"} <= {Path(name).suffix for name in server.files if name.startswith("/media/")}
+
+
+def test_a_report_stages_its_tables_in_its_folder(server, tmp_path):
+    del os.environ["WANDB_DATA_DIR"]
+    os.environ["WANDB_MODE"] = "offline"
+    report = start_wandb("check", "policy", {}, tmp_path / "report")
+    report.log({"comparison": wandb.Table(columns=["metric"], data=[["welfare"]])})
+    finish_wandb(report, 0)
+    assert list(tmp_path.glob("report/wandb/data/artifacts/staging/*")) and "WANDB_DATA_DIR" not in os.environ
+
+
+@pytest.mark.parametrize(
+    ("overrides", "names"),
+    [
+        ("seed=1,2", ["ppo_tiny_s1", "ppo_tiny_s2"]),
+        ("agents=ppo,mappo", ["ppo_tiny_s0", "mappo_tiny_s0"]),
+        ("agents=ppo,mappo name=mine", ["mine_s0_agents=ppo", "mine_s0_agents=mappo"]),
+        ("agents.gamma=0.8,0.9", ["ppo_tiny_s0_agents.gamma=0.8", "ppo_tiny_s0_agents.gamma=0.9"]),
+    ],
+)
+def test_runs_of_a_sweep_are_named_by_what_differs(server, monkeypatch, overrides, names):
+    monkeypatch.setattr(sys, "argv", ["train"])
+    monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", lambda *_: SimpleNamespace(score=0.0))
+    monkeypatch.setattr("wwwserve.agents.evaluation.results.sweep_table", lambda _: "")
+    cli.main(["-m", "env=tiny", *overrides.split()])
+    assert list(server.names.values()) == names
+
+
+@pytest.mark.parametrize(
+    ("variables", "variant", "name"),
+    [
+        ({"WANDB_SWEEP_ID": "sweep", "WANDB_RUN_ID": "abc"}, None, "ppo_wwwserve_s0_abc"),
+        ({"WANDB_NAME": "mine"}, "agents.gamma=0.9", "mine"),
+    ],
+)
+def test_an_agents_run_is_named_by_its_id_and_the_users_name_wins(server, tmp_path, variables, variant, name):
+    os.environ.update(variables)
+    open_tracker(configure(RunConfig).tracking, tmp_path, replace(RUN, variant=variant)).finish()
+    assert list(server.names.values()) == [name]
+
+
+def test_long_and_empty_tags_do_not_lose_the_run(server, tmp_path, caplog):
+    os.environ["WANDB_TAGS"] = "c" * 70 + ","
+    settings = replace(configure(RunConfig).tracking, tags=["b" * 70, ""])
+    open_tracker(settings, tmp_path, replace(RUN, tags=("a" * 70,))).finish()
+    assert list(server.tags.values()) == [[letter * 64 for letter in "abc"]]
+    assert all(key in caplog.text for key in ("env.name", "tracking.tags", "WANDB_TAGS"))
+    assert os.environ["WANDB_TAGS"] == "c" * 70 + ","
+
+
+@pytest.mark.parametrize(
+    ("variable", "value"), [("WANDB_MODE", "ofline"), ("WANDB_PROJECT", "a/b"), ("WANDB_INIT_TIMEOUT", "soon")]
+)
+def test_a_tracker_that_cannot_start_names_the_refused_value(server, tmp_path, capsys, variable, value):
+    os.environ[variable] = value
+    GuardedTracker(lambda: open_tracker(configure(RunConfig).tracking, tmp_path, RUN), MetricsFile(tmp_path / "metrics.csv"))
+    [line] = capsys.readouterr().err.splitlines()
+    assert value in line and "not tracked" in line
 
 
 @pytest.mark.parametrize("mode", ["offline", "disabled"])

@@ -13,6 +13,8 @@ class WandbServer(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.refuses_key = False
         self.summaries = defaultdict(dict)  # by run id
+        self.names = {}  # by run id
+        self.tags = {}  # by run id
         self.artifacts = []  # names
         self.files = {}
 
@@ -22,6 +24,9 @@ class WandbServer(ThreadingHTTPServer):
         bucket = {"id": name, "name": name, "displayName": name, "project": project}
         match operation:
             case "UpsertBucket":
+                if given.get("displayName"):
+                    self.names.setdefault(name, given["displayName"])
+                    self.tags.setdefault(name, given.get("tags"))
                 return {"upsertBucket": {"bucket": bucket}}
             case "RunResumeStatus":
                 bucket |= {"config": "{}", "wandbConfig": '{"t": {}}', "summaryMetrics": json.dumps(self.summaries[name])}

@@ -22,6 +22,7 @@ class Run:
     source: Source
     resumed_id: str | None  # tracker's own id of the run that this one continues
     history: Sequence[tuple[Mapping[str, float], int]] | None = None  # the metrics and steps of a resumed run so far
+    variant: str | None = None  # what tells it from other runs of that name in a sweep, such as agents.gamma=0.9
 
 
 class Tracker(Protocol):

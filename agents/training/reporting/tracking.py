@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from pydantic import ValidationError
+
 from wwwserve.agents.training.config.settings import Tracking, Wandb
 from wwwserve.agents.training.reporting.tracker import Row, Run, Tracker
 from wwwserve.conf import ConfigError
@@ -53,7 +55,7 @@ class GuardedTracker:
         self._metrics = metrics
         self._has_warned = False
         self._tracker: Tracker = NoTracker()
-        with self._guard():
+        with self._guard("this run is not tracked, but metrics.csv has all metrics"):
             self._tracker = start()
         self.id = self._tracker.id
         self.where = self._tracker.where
@@ -80,16 +82,26 @@ class GuardedTracker:
             self._tracker.finish(failed=failed)
 
     @contextmanager
-    def _guard(self) -> Iterator[None]:
+    def _guard(self, outcome: str = "metrics.csv still has all metrics") -> Iterator[None]:
         try:
             yield
         except ConfigError:
             raise
         except Exception as error:  # noqa: BLE001 - no result depends on a tracker
             if not self._has_warned:
-                reason = f"{type(error).__name__}: {error}".splitlines()[0].rstrip(": ")
-                print(f"tracking: the tracker has failed ({reason}); metrics.csv still has all metrics", file=sys.stderr)
+                print(f"tracking: the tracker has failed ({_cause(error)}); {outcome}", file=sys.stderr)
             self._has_warned = True
+
+
+def _cause(error: BaseException) -> str:
+    """Describe an error in one line, with the errors that it wraps."""
+    text = str(error)
+    if isinstance(error, ValidationError):  # of wandb's settings
+        text = "; ".join(f"{'.'.join(map(str, one['loc']))}: {one['msg']}, got {one['input']!r}" for one in error.errors())
+    line = " ".join(f"{type(error).__name__}: {text}".split()).rstrip(":")
+    if error.__cause__ and str(error.__cause__) not in text:
+        return f"{line}, from {_cause(error.__cause__)}"
+    return line
 
 
 class NoTracker:

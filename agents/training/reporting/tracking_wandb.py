@@ -2,7 +2,9 @@
 
 import math
 import os
+import shutil
 import sys
+import zlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,8 +15,8 @@ from wwwserve import former_names
 from wwwserve.agents.training.config.settings import Wandb
 from wwwserve.agents.training.reporting.tracker import Row, Run
 from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.wandb_mode import RunEnvironment, finish_run, resolved, start_run, sync_hint, valid_tags
 from wwwserve.wandb_mode import choose_mode as choose_mode  # noqa: PLC0414 - programs import it from here
-from wwwserve.wandb_mode import finish_run, resolved, start_run
 
 STEP = "global_step"
 """The x axis of every chart: agent-steps."""
@@ -22,13 +24,14 @@ _LEARNER_STEP = "learner_step"
 """The step of the learner's last update. The quote search counts on from there, so STEP can be higher."""
 _QUOTE_STEP = "quote_step"
 """How far the search for the latest levels has come. STEP falls back to the learner's for the evaluation."""
+_MAX_NAME_CHARS = 128
 
 
 class WandbTracker:
     """One W&B run."""
 
     def __init__(self, settings: Wandb, folder: Path, run: Run) -> None:
-        self._environment = _Environment(folder)
+        self._environment = RunEnvironment(folder)
         try:
             self._run = _start(settings, folder, run)
         except BaseException:
@@ -45,7 +48,7 @@ class WandbTracker:
         self._uploaded_learner_step = -1
         self._uploaded_quote_step: float = -1
         if self._run.offline:
-            sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
+            print(sync_hint(self._run), file=sys.stderr)
         elif run.history is not None:  # after a kill, the server may be behind the checkpoint or ahead of it
             self._uploaded_step = self._run.summary.get(STEP, -1)
             self._uploaded_learner_step = self._run.summary.get(_LEARNER_STEP, self._uploaded_step)
@@ -78,11 +81,20 @@ class WandbTracker:
 
     def artifact(self, path: Path, name: str, metadata: Mapping[str, Any], step: int) -> None:
         """Keep a policy as an artifact of type model; W&B links it to this run as its maker."""
+        files = {file.relative_to(path).as_posix(): file for file in sorted(path.rglob("*")) if file.is_file()}
+        if self._run.offline:
+            for relative, file in files.items():
+                self._save_copy(file, Path(self._run.dir, name, relative))
         kept = wandb.Artifact(name, type="model", metadata=dict(metadata))
-        for file in sorted(path.rglob("*")):
-            if file.is_file():
-                kept.add_file(str(file), name=file.relative_to(path).as_posix())
+        for relative, file in files.items():
+            kept.add_file(str(file), name=relative)
         self._run.log_artifact(kept, aliases=["latest", f"step-{step}"])
+
+    def _save_copy(self, file: Path, copy: Path) -> None:
+        """Add a file of the run, which `wandb sync` finds after a move. `save` alone would link to the absolute path."""
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(file, copy)
+        self._run.save(copy, base_path=self._run.dir, policy="now", glob=False)
 
     def finish(self, *, failed: bool = False) -> None:
         if self._finished:
@@ -96,7 +108,7 @@ class WandbTracker:
 
 def _start(settings: Wandb, folder: Path, run: Run) -> Any:
     theirs = resolved()
-    tags = (*run.tags, *settings.tags, *(theirs.run_tags or ()))
+    tags = (*valid_tags("env.name", run.tags), *valid_tags("tracking.tags", settings.tags), *(theirs.run_tags or ()))
     options: dict[str, Any] = {} if "WANDB_CONSOLE" in os.environ else {"console": "off"}  # the progress bar would fill the log
     if run.config.get("resume") == AUTO:
         options["finish_timeout"] = 20.0  # Slurm and Kubernetes kill a job 30 s after SIGTERM
@@ -107,7 +119,7 @@ def _start(settings: Wandb, folder: Path, run: Run) -> Any:
         entity=settings.entity,
         group=settings.group or theirs.run_group or run.group,
         job_type=theirs.run_job_type or run.job_type,
-        name=theirs.run_name or run.name,
+        name=theirs.run_name or _name(run, theirs),
         tags=list(dict.fromkeys(tags)),
         config={**run.config, "source": run.source._asdict()},
         dir=os.environ.get("WANDB_DIR") or str(folder),
@@ -116,22 +128,16 @@ def _start(settings: Wandb, folder: Path, run: Run) -> Any:
     )
 
 
-class _Environment:
-    """Sets wandb's folders to the run's folder, unless the user has set them, until `restore`."""
-
-    def __init__(self, folder: Path) -> None:
-        wanted = {
-            "WANDB_CACHE_DIR": str(folder / "wandb" / "cache"),
-            "WANDB_DATA_DIR": str(folder / "wandb" / "data"),
-            "WANDB_DISABLE_WEAVE": "true",  # it takes our package `agents` for another one and advertises
-        }
-        self._ours = {name: value for name, value in wanted.items() if name not in os.environ}
-        os.environ.update(self._ours)
-
-    def restore(self) -> None:
-        """Restore the environment variables."""
-        for name in self._ours:
-            os.environ.pop(name, None)
+def _name(run: Run, theirs: Any) -> str:
+    """Append what tells the run from the others of its sweep. An agent of a W&B sweep gives each run an id."""
+    variant = run.variant or (theirs.run_id if theirs.sweep_id else None)
+    if not variant:
+        return run.name
+    name = f"{run.name}_{variant}"
+    if len(name) <= _MAX_NAME_CHARS:
+        return name
+    checksum = f"_{zlib.crc32(name.encode()):08x}"
+    return name[: _MAX_NAME_CHARS - len(checksum)] + checksum
 
 
 former_names.restore(__name__)

@@ -31,6 +31,7 @@ class RunState:
     legs: list[tuple[int, str]] = field(default_factory=list)  # the agent-steps and the command of each start
     tracker_id: str | None = None  # under resume=auto, which needs it before the first checkpoint
     score: float | None = None  # once the run has finished
+    variant: str | None = None  # what tells it from the other runs of its sweep in a tracker
 
     @classmethod
     def read(cls, folder: Path) -> Self:

@@ -39,6 +39,8 @@ from wwwserve.plotting import optional_figure
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
+    from wwwserve.wandb_mode import RunEnvironment
+
 P = ParamSpec("P")
 VERDICT_COLOURS = {"within": "green", "noise": "yellow", "missed": "bold red", "shown": "dim"}
 SAID = {"within": "within", "noise": "noise?", "missed": "MISSED", "shown": "-"}
@@ -54,6 +56,8 @@ POINTS = 200
 Plays = Mapping[str, Sequence[RunResult]]
 """Policy -> its live runs."""
 PROJECT = "wwwserve"
+_ENVIRONMENTS: dict[str, "RunEnvironment"] = {}
+"""Of the open W&B runs, by id."""
 
 
 def headline(episode: Episode, stage: ClusterConfig) -> str:
@@ -355,22 +359,35 @@ def check_wandb() -> None:
 
 def start_wandb(job: str, subject: str, config: dict[str, Any], folder: Path, group: str | None = None) -> Any:
     """Start a run: online with an API key that the server accepts, else offline."""
-    from wwwserve.wandb_mode import resolved, start_run
+    from wwwserve.wandb_mode import RunEnvironment, resolved, start_run
 
     settings = {"silent": True, "console": "off", "x_disable_meta": True}  # the metadata hold the command line
-    project = resolved().project or PROJECT
     name = f"{job}_{subject}"
-    return start_run("auto", settings, project=project, group=group, job_type=job, name=name, config=config, dir=str(folder))
+    environment = RunEnvironment(folder)
+    try:
+        project = resolved().project or PROJECT
+        run = start_run("auto", settings, project=project, group=group, job_type=job, name=name, config=config, dir=str(folder))
+    except BaseException:
+        environment.restore()
+        raise
+    _ENVIRONMENTS[run.id] = environment
+    return run
 
 
 def finish_wandb(run: Any, exit_code: int) -> str:
-    """Finish a run; return a line with its location."""
-    from wwwserve.wandb_mode import finish_run
+    """Finish a run; return its location, or how to upload it."""
+    from wwwserve.wandb_mode import finish_run, sync_hint
 
-    mode = run.settings.mode
-    where = run.url if mode == "online" else str(Path(run.dir).parent)
-    finish_run(run, exit_code)
-    return f"W&B: {where}" if mode == "online" else f"W&B: {mode}; to upload this run later: wandb login && wandb sync {where}"
+    text = "W&B: disabled"
+    if not run.disabled:
+        text = sync_hint(run) if run.offline else f"W&B: {run.url}"
+    environment = _ENVIRONMENTS.pop(run.id, None)
+    try:
+        finish_run(run, exit_code)
+    finally:
+        if environment:
+            environment.restore()
+    return text
 
 
 restore_former_names(__name__)
