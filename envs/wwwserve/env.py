@@ -180,6 +180,9 @@ their hardware, regions and demand. The other providers stay offline.
 A copy of a seeded environment plays the same episodes as the original, and warns if you reset it without a seed. SuperSuit's
 `concat_vec_envs_v1` makes such copies, so call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its `venv`).
 
+`reset(seed=s)` also seeds `env.np_random`. Wrappers draw from this generator, and the market does not. SuperSuit's wrappers for
+observations need `mask="info"`, and its `pad_action_space_v0` needs `actions="flat"`.
+
 ### Arguments
 
 ``` python
@@ -209,7 +212,8 @@ always run, such as the dispatch game
 
 `max_cycles`: truncates each episode after this many steps
 
-`render_mode`: None, "ansi" (a table as text), "human" (the same table, live in the terminal) or "rgb_array" (a 960 x 640 image)
+`render_mode`: None, "ansi" (a table as text), "human" or "rgb_array" (a 960 x 640 image). With "human", each step shows the table
+by itself, and `render()` does not repeat it. A terminal redraws it in place, at most 10 times per second
 
 `providers`: a fixed number of agents, all of which take part in every episode
 
@@ -272,6 +276,7 @@ import secrets
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -397,6 +402,11 @@ class MarketView:
         self._invalid = [False] * len(self.possible_agents)  # whose latest action had a masked level
         self._make_spaces()
 
+    @cached_property
+    def np_random(self) -> np.random.Generator:
+        """The generator of wrappers, which `reset` seeds. The market never draws from it."""
+        return np.random.default_rng()
+
     @property
     def own_batch(self) -> BatchedMarket:
         """The batch of this environment's arguments, even while `wwwserve.play` has lent it another."""
@@ -489,6 +499,8 @@ class MarketView:
             raise ValueError(f"wwwserve/market: options['episode'] must be an integer >= 0, got {episode!r}")
         if episode and seed is None:
             raise ValueError(f"wwwserve/market: options['episode'] = {episode} needs a seed; pass the evaluation's first_seed")
+        if seed is not None:
+            self.np_random = np.random.default_rng(int(seed))
         self._seeded = self._seeded or seed is not None
         if not self._seeded:
             seed = secrets.randbits(31)
@@ -517,6 +529,7 @@ class MarketView:
         self.cycles += 1
         if self._renderer is not None:
             self._renderer.note()
+            self._renderer.show_if_human()
         return self._over()
 
     def _over(self) -> bool:
@@ -591,6 +604,8 @@ class MarketView:
 class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore[misc]  # PettingZoo ships no types
     """The parallel API: all providers act at once. docs/environment.md lists the arguments."""
 
+    _allows_empty_step = False
+
     def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[ByAgent[Any], ByAgent[dict[str, Any]]]:
         """Start an episode; returns observations and infos by agent. The option `episode` picks an evaluated one."""
         self._reset(seed, options)
@@ -601,12 +616,15 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
     ) -> tuple[ByAgent[Any], ByAgent[float], ByAgent[bool], ByAgent[bool], ByAgent[dict[str, Any]]]:
         """Advance by one control step; returns observations, rewards, terminations, truncations, infos by agent.
 
-        actions   one an agent, of its action space
+        actions   one an agent, of its action space. One step without actions may follow the end, and returns empty dicts
         errors    RuntimeError before reset and after the end; ValueError for a missing or unknown agent, an action that cannot be
                   read, is out of range, or is masked with invalid_action="raise"
         """
         agents = self.agents
         if not agents:
+            if self._allows_empty_step and isinstance(actions, dict) and not actions:  # SuperSuit's black_death_v3 takes it
+                self._allows_empty_step = False
+                return {}, {}, {}, {}, {}
             raise RuntimeError("step: no episode is running; call reset() first")
         try:
             chosen = [actions[agent] for agent in agents]
@@ -618,6 +636,7 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
         rewards = dict(zip(agents, self.batch.rewards[0].tolist(), strict=True))
         if over:
             self.agents = []
+            self._allows_empty_step = True
         return self._sights(), rewards, dict.fromkeys(agents, False), dict.fromkeys(agents, over), self._parts()
 
     def _say_agents(self, actions: Any) -> str:

@@ -25,7 +25,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
 
     batch            made with autoreset=True: the autoreset mode is SAME_STEP, with `final_obs` and `final_info`
     invalid_action   effect of a masked level: "noop" takes that head's level 0, "raise" raises ValueError
-    render_mode      None, "ansi", "human" or "rgb_array"; images show the first network
+    render_mode      None, "ansi", "rgb_array", or "human", which shows each reset and step by itself; all draw the first network
     heads, fixed_levels, entries   the parts of actions and observations that agents have, as in docs/environment.md
 
     infos hold `action_mask`, `online`, the parts of the reward by name (n,), and `invalid_action` (n,): whether a level was masked.
@@ -82,6 +82,9 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         warn_of_unknown_options("MarketVectorEnv", options)
         super().reset(seed=seed)
         self.batch.reset(seed)
+        if self._renderer is not None:
+            self._renderer.restart()
+            self._renderer.show_if_human()
         nobody = np.zeros(self.num_envs, bool)
         return self._observe(), self._infos(nobody, nobody)
 
@@ -111,6 +114,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         batch.step(taken.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:
             self._renderer.note()
+            self._renderer.show_if_human()
         ended = batch.truncated.repeat(batch.providers)
         rewards = batch.rewards.reshape(-1).copy()
         return self._observe(), rewards, np.zeros(self.num_envs, bool), ended, self._infos(ended, (taken != levels).any(axis=1))

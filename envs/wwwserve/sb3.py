@@ -28,7 +28,7 @@ class MarketVecEnv(VecEnv):
 
     batch         made with autoreset=True and not yet stepped; use stagger=True for training, so that a rollout covers all
                   times of an episode
-    render_mode   None, "ansi", "human" or "rgb_array"; images show the first network
+    render_mode   None, "ansi", "rgb_array", or "human", which shows each reset and step by itself; all draw the first network
     heads, fixed_levels, entries   the parts of actions and observations that agents have, as in docs/environment.md
 
     PPO knows no masks: a masked level counts as that head's level 0, as in the PettingZoo interface.
@@ -81,6 +81,9 @@ class MarketVecEnv(VecEnv):
         self._seed, self._fresh = None, False
         self._returns[:] = 0.0
         self._lengths[:] = 0
+        if self._renderer is not None:
+            self._renderer.restart()
+            self._renderer.show_if_human()
         return self._observe()
 
     @property
@@ -109,6 +112,7 @@ class MarketVecEnv(VecEnv):
         batch.step(levels.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:
             self._renderer.note()
+            self._renderer.show_if_human()
         self._returns += batch.rewards.reshape(-1)
         self._lengths += 1
         dones = batch.truncated.repeat(batch.providers)

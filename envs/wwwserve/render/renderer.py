@@ -1,6 +1,6 @@
 """Renders one network of a batch as text, live in a terminal, or as an image."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -8,15 +8,12 @@ from numpy.typing import NDArray
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render.snapshot import Earnings, Snapshot
-from wwwserve.envs.render.terminal import table, text
+from wwwserve.envs.render.terminal import Display, text
 from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_SIM, STATE
 from wwwserve.market.engine_model import ENGINE
 from wwwserve.market.observation import AT
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import REMOTE, RUNNING
-
-if TYPE_CHECKING:
-    from rich.live import Live
 
 MODES = ("ansi", "human", "rgb_array")
 FRAMES_PER_S = 10
@@ -40,7 +37,7 @@ class Renderer:
         self._keep = float(np.exp(-batch.scenario.decision_interval_s / MEMORY_S))
         self._due = np.zeros((2, batch.providers))
         self._rewards = np.zeros(batch.providers)
-        self._live: Live | None = None
+        self._live: Display | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave the terminal to the original: a copy opens a display of its own."""
@@ -63,6 +60,10 @@ class Renderer:
         self._due += self.batch.reward_parts[0, :, :2].T
         self._rewards += self.batch.rewards[0] + self.batch.latency_penalties[0]
 
+    def show_if_human(self) -> None:
+        if self.mode == "human":
+            self.render()
+
     def render(self) -> str | NDArray[np.uint8] | None:
         """Render the current state; returns None in mode human, which shows it."""
         scene = self.scene()
@@ -72,18 +73,15 @@ class Renderer:
             return draw(scene, self.earnings())
         if self.mode == "ansi":
             return text(scene)
-        from rich.live import Live
-
         if self._live is None:
-            self._live = Live(auto_refresh=False)
-            self._live.start()
-        self._live.update(table(scene), refresh=True)
+            self._live = Display(FRAMES_PER_S)
+        self._live.show(scene)
         return None
 
     def close(self) -> None:
         """Stop the live display; the last table stays in the terminal."""
         if self._live is not None:
-            self._live.stop()
+            self._live.close()
             self._live = None
 
     def scene(self) -> Snapshot:

@@ -1,6 +1,9 @@
 """Draws a market as a table of text."""
 
 import io
+import sys
+import time
+import weakref
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -15,6 +18,42 @@ if TYPE_CHECKING:
 TEXT_WIDTH = 80
 MOST_NAMED = 3
 """Executors that a row names, those with most of the provider's work."""
+
+
+class Display:
+    """Shows each scene once. It redraws the table in place, or prints one after another in a pipe or beside another display."""
+
+    def __init__(self, frames_per_s: float) -> None:
+        from rich import get_console
+        from rich.file_proxy import FileProxy
+        from rich.live import Live
+
+        self._console = console = get_console()
+        self._frame_s = 1.0 / frames_per_s
+        self._next_frame_s = 0.0
+        self._shown = ""
+        self._live: Live | None = None
+        can_redraw = console.is_jupyter or (console.is_terminal and not console.is_dumb_terminal)
+        if can_redraw and not isinstance(sys.stdout, FileProxy):  # a live display of rich redirects stdout
+            self._live = Live(auto_refresh=False)
+            self._live.start()
+            weakref.finalize(self, self._live.stop)  # restores the cursor in a program that never calls close
+
+    def show(self, scene: Snapshot) -> None:
+        shown = text(scene)
+        if shown == self._shown:
+            return
+        self._shown = shown
+        if self._live is None:
+            self._console.print(table(scene))
+            return
+        time.sleep(max(0.0, self._next_frame_s - time.monotonic()))
+        self._next_frame_s = time.monotonic() + self._frame_s
+        self._live.update(table(scene), refresh=True)
+
+    def close(self) -> None:
+        if self._live is not None:
+            self._live.stop()
 
 
 def text(scene: Snapshot) -> str:

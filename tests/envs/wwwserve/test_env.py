@@ -147,6 +147,7 @@ def test_an_episode_is_truncated_at_the_horizon_for_all_at_once(arguments: dict[
         assert not any(terminations.values())
         assert set(truncations.values()) == {steps == config_files.scenario("tiny").steps}
     assert steps == 60 and set(seen) == set(market.possible_agents)
+    assert market.step({}) == ({}, {}, {}, {}, {})
     with pytest.raises(RuntimeError, match=r"no episode is running; call reset\(\) first"):
         market.step({})
 

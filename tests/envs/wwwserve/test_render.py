@@ -1,10 +1,16 @@
 """Pictures and tables of the market."""
 
 import copy
+import re
+import sys
 
+import gymnasium
 import numpy as np
 import pytest
+import rich
+from rich.console import Console
 
+import wwwserve
 from tests.envs.wwwserve.play import Players, make
 from wwwserve.agents.evaluation.metrics import met_objectives
 from wwwserve.envs.env import parallel_env
@@ -125,6 +131,45 @@ def test_the_terminal_shows_the_table_and_is_left_in_order(capsys: pytest.Captur
     renderer.close()
     renderer.close()
     assert "provider_2" in capsys.readouterr().out
+
+
+def times_shown(capsys: pytest.CaptureFixture[str]) -> list[int]:
+    return [int(time_s) for time_s in re.findall(r"tiny: (\d+) of", capsys.readouterr().out)]
+
+
+@pytest.mark.parametrize("calls_render", [False, True])
+@pytest.mark.parametrize("interface", ["parallel", "aec", "provider", "vector", "sb3"])
+def test_human_mode_shows_each_step_once(interface: str, calls_render: bool, capsys: pytest.CaptureFixture[str]) -> None:
+    levels = np.array([4, 2, 4])
+    arguments = {"scenario": "tiny", "market": "wwwserve", "render_mode": "human"}
+    env, actions = {
+        "parallel": lambda: (parallel_env(**arguments), [{f"provider_{p}": levels for p in range(3)}]),
+        "aec": lambda: (wwwserve.env(**arguments), [levels] * 3),
+        "provider": lambda: (gymnasium.make("wwwserve/provider-v0", **arguments), [levels]),
+        "vector": lambda: (wwwserve.MarketVectorEnv(make("tiny"), render_mode="human"), [np.tile(levels, (3, 1))]),
+        "sb3": lambda: (wwwserve.MarketVecEnv(make("tiny"), render_mode="human"), [np.tile(levels, (3, 1))]),
+    }[interface]()
+    env.reset()
+    assert times_shown(capsys) == ([] if interface in {"parallel", "aec"} else [0])  # as in PettingZoo and Gymnasium
+    for step in (1, 2):
+        for action in actions:
+            env.step(action)
+        if calls_render:
+            env.render()
+        assert times_shown(capsys) == [step * wwwserve.scenario("tiny").decision_interval_s]
+    env.close()
+
+
+def test_two_markets_share_a_terminal_and_restore_it_without_close(monkeypatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr(rich, "_console", Console(force_terminal=True))
+    stdout = sys.stdout
+    renderers = [Renderer(make(name), "human") for name in ("tiny", "wwwserve")]
+    assert [renderer.render() for renderer in renderers] == [None, None]
+    renderers.clear()
+    shown = capsys.readouterr().out
+    assert "tiny: 0 of" in shown and "wwwserve: 0 of" in shown
+    assert sys.stdout is stdout and shown.count("\x1b[?25l") == shown.count("\x1b[?25h") == 1  # hides and shows the cursor
 
 
 def test_an_unknown_mode_is_refused() -> None:
