@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import numpy as np
 
 from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, score_episodes, seed_chunks
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
@@ -54,7 +55,7 @@ class Task:
     episodes: Annotated[int, Range(2, 100_000, "episodes")]
     train: list[str] | None = None  # overrides of a training; null = `set`
     best_constant: str | None = None  # of all constant actions, found on other episodes
-    # policy of all providers but the first, whose reward is then the score, or several in turn; null = all play the entrant
+    # policy of all providers but the first, whose welfare is then the score, or several in turn; null = all play the entrant
     others: str | list[str] | None = None
     common_constant: str | None = None  # the best constant action over all tasks of the benchmark, found likewise
 
@@ -147,14 +148,16 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
     welfare: list[float] = []
     plain: dict[str, list[float]] = {"attainment": [], "gpu_cost": []}
     counts: Counter[str] = Counter()
+    drift = DriftCheck()
     for chunk in seed_chunks(simulation, episodes):
         market = make_batch(simulation, policy, FIRST_SEED, chunk, record=simulation.env.buyers is not None)
-        trajectory = play_episodes(market, policy)
+        trajectory = play_episodes(market, policy, drift.watch(market, policy))
         welfare.extend(trajectory.rewards[:, :scored].sum(axis=1))
         score = score_episodes(market, trajectory, providers=scored)
         plain["attainment"].extend(score.attainment)
         plain["gpu_cost"].extend(score.gpu_cost)
         counts.update({name: int(values.sum()) for name, values in market.counters().items()})
+    drift.warn()
     return {
         "welfare": rounded(np.round(welfare, 3)),
         **{name: rounded(np.round(values, 4)) for name, values in plain.items() if simulation.market.elastic},

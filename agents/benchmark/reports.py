@@ -194,6 +194,8 @@ def plain_leaderboard(results: Results) -> str:
             rows.append([label, *means, *(["-", "-"] if name == rule else [cell(gain, "+,.0f"), f"{above} of {len(gains)}"])])
         heads = [task, "attainment", "GPU cost", "reward" if result.task.others else "welfare", f"minus `{rule}`", "runs above it"]
         tables.append(f"{result.task.question} ({result.task.episodes} episodes)\n\n{markdown(heads, rows)}")
+    if any(result.task.others for result in results.values()):
+        tables.append("The reward is that of one provider, without the latency term.")
     return "\n\n".join(tables)
 
 
@@ -273,7 +275,8 @@ def populations(results: Results) -> str:
         rows.append([task, rewards[ALONE], *(baselines.get(heading, "-") for heading in _headings(results)), *cells])
     table = markdown(["among", "alone", *_headings(results), *(f"`{name}`" for name in names)], rows)
     return (
-        f"{table}\n\nMean reward of one provider. In brackets: minus the best baseline of the row, with the paired 95 % interval."
+        f"{table}\n\nMean reward of one provider, without the latency term. "
+        "In brackets: minus the best baseline of the row, with the paired 95 % interval."
     )
 
 
@@ -286,7 +289,7 @@ def gains_over_alone(results: Results, figure: Figure) -> None:
         places = np.arange(len(results)) - 0.4 + (index + 0.5) * width
         axes.bar(places, point, width, yerr=np.abs([point - low, high - point]), color=colour, label=name)
     axes.set_xticks(range(len(results)), list(results))
-    axes.set(xlabel="population", ylabel="reward minus that of staying alone")
+    axes.set(xlabel="population", ylabel="reward without the latency term,\nminus that of staying alone")
     figure.legend(loc="outside upper center", ncols=4, frameon=False, fontsize=9)
 
 

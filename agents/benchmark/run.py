@@ -39,6 +39,7 @@ from wwwserve.agents.benchmark.entries import (
     with_stored_lengths,
 )
 from wwwserve.agents.cpus import available_cpus
+from wwwserve.agents.evaluation.drift_check import warning_once
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.fingerprint import named_contents
@@ -138,9 +139,11 @@ def main(arguments: Sequence[str]) -> int:
     trainings = list(training_jobs(settings, threads))
     policies = list(policy_jobs(settings))
     if policies:
-        run_jobs("policies", policies, workers)
+        with warning_once(policies) as jobs:
+            run_jobs("policies", jobs, workers)
         trainings = list(training_jobs(settings, threads))  # another run may have written entries meanwhile
-    run_jobs("trainings", trainings, workers)
+    with warning_once(trainings) as jobs:
+        run_jobs("trainings", jobs, workers)
 
     from wwwserve.agents.benchmark.reports import REPORTS, with_quote_note
     from wwwserve.agents.evaluation.plots import draw_figure

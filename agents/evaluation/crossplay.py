@@ -1,7 +1,7 @@
 """Plays different policies in one market, and tabulates what each earns among the others: `wwwserve crossplay --help`."""
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import product
 from pathlib import Path
 from typing import Annotated
@@ -11,6 +11,7 @@ from rich.table import Table
 
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation import statistics
+from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episodes import (
     Simulation,
     check_size,
@@ -19,6 +20,7 @@ from wwwserve.agents.evaluation.episodes import (
     play_episodes,
     seed_chunks,
 )
+from wwwserve.agents.evaluation.output_files import check_output_folder
 from wwwserve.agents.evaluation.results import Array, quote_note, rounded, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
@@ -35,7 +37,10 @@ EXAMPLES = {
 }
 MIXED = "(mixed)"
 """The column in which the other providers take all policies in turn."""
-TITLES = {"reward": "Episode reward of a focal provider", "gain": "Gain over playing the column's policy, seed by seed"}
+TITLES = {
+    "reward": "Episode reward of a focal provider, without the latency term",
+    "gain": "Gain over playing the column's policy, seed by seed",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,6 +55,7 @@ class Settings(Simulation):
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        check_output_folder("output", self.output)
         if not 2 <= len(self.policies) == len(set(self.policies)):
             raise ValueError(f"policies must name at least two, each once, got {self.policies}")
         present = self.env.min_providers or self.env.population
@@ -63,21 +69,24 @@ class Settings(Simulation):
 def lineup(settings: Settings, row: str, column: str) -> LoadedPolicy:
     """Load the policies of a cell, each with its own random draws and memory."""
     names = settings.policies if column == MIXED else [column]
-    focal, *others = (load(name, seed=settings.first_seed + i) for i, name in enumerate([row, *names]))
+    focal, *others = (replace(load(name, seed=settings.first_seed + i), name=name) for i, name in enumerate([row, *names]))
     rest = [provider for provider in range(settings.env.population) if provider not in settings.focal]
     places = {provider: others[i % len(others)] for i, provider in enumerate(rest) if i % len(others)}
     return mix_policies(others[0], places | dict.fromkeys(settings.focal, focal), settings.env.population)
 
 
 def play(settings: Settings) -> dict[tuple[str, str], Array]:
-    """Return the mean reward of the focal providers in each episode, by row and column."""
+    """Return the mean reward of the focal providers in each episode, without the latency term, by row and column."""
     check_size(settings, "seeds", settings.seeds, 0)
     cells = {cell: lineup(settings, *cell) for cell in product(settings.policies, [*settings.policies, MIXED])}
     chunks, rewards = seed_chunks(settings, settings.seeds), {cell: np.zeros(settings.seeds) for cell in cells}
+    drift = DriftCheck()
     with progress_bar("crossplay", len(cells) * len(chunks) * settings.env.steps) as advance:
         for (cell, policy), chunk in product(cells.items(), chunks):
-            played = play_episodes(make_batch(settings, policy, settings.first_seed, chunk, record=False), policy, advance)
+            market = make_batch(settings, policy, settings.first_seed, chunk, record=False)
+            played = play_episodes(market, policy, drift.watch(market, policy, advance))
             rewards[cell][chunk] = played.rewards[:, settings.focal].mean(axis=1)
+    drift.warn()
     return rewards
 
 
@@ -104,6 +113,6 @@ def main(arguments: Sequence[str]) -> int:
     if settings.market.quote_peers and (note := quote_note(filter(has_quote_weights, settings.policies))):
         print(note)
     path = Path(settings.output or new_folder(f"runs/{settings.env.name}/crossplay")) / "crossplay.json"
-    write_results(path, {**tables, "config": asdict(settings), "source": source()._asdict()})
+    write_results(path, {**tables, "config": asdict(settings), "source": source()._asdict(), "titles": TITLES})
     print(f"wrote {path}")
     return 0

@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
+from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS, check_output_file, check_output_folder
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.registry import sets_prices, total_steps
 from wwwserve.conf import ConfigError
@@ -55,6 +56,8 @@ class Settings(Simulation):
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        check_output_folder("output", self.output)
+        check_output_file("gif", self.gif, list(ANIMATION_FORMATS))
         check_tables(self, self.table_episodes, "seeds", self.seeds, len(self.policy_names))
 
     def unused_settings(self) -> Iterator[Unused]:

@@ -16,8 +16,10 @@ import numpy as np
 
 from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_results, write_whole
+from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episode_tables import TableRecorder, write_tables
 from wwwserve.agents.evaluation.episodes import (
+    OnActions,
     OnBatch,
     Settings,
     check_size,
@@ -28,6 +30,7 @@ from wwwserve.agents.evaluation.episodes import (
     run_seeds,
     seed_chunks,
 )
+from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, marl_eval, merge, show, to_json
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
@@ -37,7 +40,7 @@ from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.scenario import FrontDoor
 
 if TYPE_CHECKING:  # policies and environments are slow to import, and wait until the settings are checked
-    from wwwserve.agents.policies.policy import LoadedPolicy
+    from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike
     from wwwserve.envs.batch import BatchedMarket
 
 ABOUT = "Evaluate policies on the same seeds of a scenario: SLO attainment, latency and market metrics, with intervals."
@@ -54,7 +57,7 @@ GIF_FRAMES = 120
 
 def evaluate(
     make: "Callable[..., BatchedMarket]",
-    policies: "Sequence[LoadedPolicy]",
+    policies: "Sequence[PolicyLike]",
     seeds: int,
     first_seed: int,
     *,
@@ -63,37 +66,37 @@ def evaluate(
     """Evaluate every policy on the same seeds.
 
     make        make(networks=SEEDS, seed=FIRST_SEED, dispatch=DISPATCH) gives a batch that records requests and has no autoreset
-    policies    of wwwserve.agents.policies.policy.load, with different names or folders
+    policies    names, folders or objects, as in `load`, each once; `first_seed` seeds the draws of those not yet loaded
     seeds       episodes of each policy, >= 2
     first_seed  that no training run has used
     on_step     called after each step of each policy, for a progress bar
     errors      ConfigError for fewer than 2 seeds and for two policies of one name; others as in run_episodes
     """
-    policies = _checked(policies, seeds)
-    played = []
-    for policy in policies:
+    played, drift = [], DriftCheck()
+    for policy in _checked(policies, seeds, first_seed):
         market = make(networks=seeds, seed=first_seed, dispatch=policy.dispatch)
-        played.append(run_episodes(market, policy, first_seed, on_step=on_step))
+        played.append(run_episodes(market, policy, first_seed, on_step=drift.watch(market, policy, on_step)))
+    drift.warn()
     return merge(played)
 
 
-def _checked(policies: "Sequence[LoadedPolicy]", seeds: int) -> "list[LoadedPolicy]":
-    from wwwserve.agents.policies.policy import with_distinct_names
+def _checked(policies: "Sequence[PolicyLike]", seeds: int, first_seed: int) -> "list[LoadedPolicy]":
+    from wwwserve.agents.policies.policy import load_each
 
-    policies = with_distinct_names(policies)
-    names = [policy.name for policy in policies]
+    loaded = load_each(policies, first_seed)
+    names = [policy.name for policy in loaded]
     if not names or len(set(names)) < len(names):
         raise ConfigError(f"policies: must name at least one, such as paper, and each once, got {', '.join(names) or 'none'}")
     if seeds < 2:
         raise ConfigError(f"seeds: must be >= 2 for an interval, got {seeds}")
-    return policies
+    return loaded
 
 
 def evaluate_in(
     simulation: Simulation, policies: "Sequence[LoadedPolicy]", seeds: int, first_seed: int, on_batch: OnBatch | None = None
 ) -> Evaluation:
     """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`."""
-    policies = _checked(policies, seeds)
+    policies = _checked(policies, seeds, first_seed)
     check_size(simulation, "seeds", seeds, len(policies))
     from wwwserve.envs.batch import announce_compilation
 
@@ -139,7 +142,8 @@ def record_gif(simulation: Simulation, policy: "LoadedPolicy", seed: int, path: 
 
     play_episodes(market, policy, note)
     written = io.BytesIO()
-    frames[0].save(written, "GIF", save_all=True, append_images=frames[1:], duration=1000 // FRAMES_PER_S, loop=0)
+    file_format = ANIMATION_FORMATS.get(path.suffix.lower(), "GIF")
+    frames[0].save(written, file_format, save_all=True, append_images=frames[1:], duration=1000 // FRAMES_PER_S, loop=0)
     write_whole(path, written.getvalue())
 
 
@@ -169,7 +173,6 @@ def _load(name: str, settings: Settings) -> "LoadedPolicy":
 
 def _run(settings: Settings) -> None:
     """Load and evaluate the policies, print the table, and write the results and the GIF."""
-    from wwwserve.agents.evaluation.drift_check import DriftCheck
     from wwwserve.agents.git_info import source
 
     policies = [_load(name, settings) for name in settings.policy_names]
@@ -177,15 +180,19 @@ def _run(settings: Settings) -> None:
         print("a policy needs a target, so all but load balancers play behind one front door, with its rewards", file=sys.stderr)
         settings = replace(settings, env=replace(settings.env, front_door=FrontDoor()))
     recorder = TableRecorder(settings.table_episodes)
-    drift = DriftCheck(_checked(policies, settings.seeds), recorder.begin)
-    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, drift.begin)
+    by_name = {policy.name: policy for policy in _checked(policies, settings.seeds, settings.first_seed)}
+    drift = DriftCheck()
+
+    def begin(batch: "BatchedMarket", name: str, first_episode: int) -> OnActions:
+        return drift.watch(batch, by_name[name], recorder.begin(batch, name, first_episode))
+
+    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, begin)
     show(ResultsTable(evaluation))
     for name, played in evaluation.played.items():
         if "handed_over_share" in played.metrics:
             handed_over, overridden = (played.metrics[f"{kind}_share"].mean() for kind in ("handed_over", "overridden"))
             print(f"as trained, {name} handed over {handed_over:.1%} of its decisions, and limits overrode {overridden:.1%}")
-    for warning in drift.warnings():
-        print(f"warning: {warning}", file=sys.stderr)
+    drift.warn()
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
     for path in write(evaluation, folder, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")

@@ -72,8 +72,10 @@ METRICS: dict[str, Metric] = {
     ),
     "engine_starts": Metric("starts", "starts of engines after a release; elastic markets only", "lower"),
     "price": Metric("credits", "mean payment for a request that was sold and answered in time; open market only", "neither"),
-    "worst_provider_reward": Metric("reward", "lowest reward of a provider that took part; open market only", "higher"),
-    "best_provider_reward": Metric("reward", "highest reward of a provider; open market only", "higher"),
+    "worst_provider_reward": Metric(
+        "reward", "lowest reward of a present provider, without the latency term; open market only", "higher"
+    ),
+    "best_provider_reward": Metric("reward", "highest reward of a provider, without the latency term; open market only", "higher"),
     "profit": Metric("reward", "credits earned by all providers, less their costs; pricing game only", "higher"),
     "consumer_surplus": Metric("credits", "value of the answers to paying users, less payments and the cost of waiting", "higher"),
     "demand_served": Metric("share", "due requests of paying users that were bought and met their objectives", "higher"),

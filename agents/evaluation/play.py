@@ -1,16 +1,20 @@
 """Plays a policy in a loop over the PettingZoo environment, with the same episodes, draws and metrics as `wwwserve evaluate`."""
 
+from collections import defaultdict
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episodes import Trajectory, measure_episodes, seed_chunks
-from wwwserve.agents.policies.policy import LoadedPolicy, load
+from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.env import MarketParallelEnv
+
+_DRIFT_BY_SCENARIO: dict[str, DriftCheck] = defaultdict(DriftCheck)
+"""A loop over many episodes warns only once."""
 
 
 class Episode:
@@ -25,6 +29,8 @@ class Episode:
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         market, batch = self._market, self._batch
+        drift = _DRIFT_BY_SCENARIO[batch.scenario.name]
+        record = drift.watch(batch, self._policy, steps=int(min(batch.steps_per_episode, market.max_cycles)) - market.cycles)
         while market.agents and market.batch is batch:
             cycles = market.cycles
             levels = np.asarray(self._player.act(batch.observations[0], batch.masks[0]))
@@ -36,9 +42,13 @@ class Episode:
                 raise RuntimeError(f"play: call env.step(actions) once for each actions, got {market.cycles - cycles} calls")
             self._trajectory.rewards[0] += batch.rewards[0] + batch.latency_penalties[0]
             self._trajectory.unshaped_rewards[0] += batch.unshaped_rewards[0]
+            record()
+        drift.warn()
 
     def metrics(self) -> dict[str, float]:
         """Measure the episode: the values of `per_seed` in evaluation.json (docs/metrics.md).
+
+        Welfare and the rewards among them leave out the latency term, which the rewards of `step` include.
 
         errors   RuntimeError before the scenario's horizon
         """
@@ -49,12 +59,12 @@ class Episode:
         return {name: values.item() for name, values in result.metrics.items()}
 
 
-def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode: int = 0) -> Episode:
+def play(policy: PolicyLike, env: Any, *, seed: int = 0, episode: int = 0) -> Episode:
     """Reset an environment for a policy, and return the episode, which yields the actions for `env.step`.
 
     The market has the policy's quotes, controller and dispatch until its next reset.
 
-    policy    a name or folder as in `load`, or a loaded policy: a copy of it plays
+    policy    a name, a folder or an object, as in `load`; of a loaded policy, a copy plays
     env       a parallel environment of the market, with or without wrappers; the policy sees the unwrapped observations
     seed      `first_seed` of an evaluation, which also seeds the draws of the policy
     episode   index of one of its `seeds`, from 0
@@ -65,7 +75,7 @@ def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode:
         raise TypeError(f"play: env must be a parallel environment, got {type(market or env).__name__}; use parallel_env()")
     if episode < 0:
         raise ValueError(f"play: episode must be >= 0, got {episode}")
-    loaded = policy.with_draws_of(seed) if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
+    loaded = load(policy, seed=seed)
     simulation = Simulation(env=market.own_batch.scenario.for_policy(loaded.name), market=market.own_batch.terms)
     batch = simulation.batch(
         seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False, compiled=None

@@ -179,7 +179,7 @@ def _trade(panels: list[Axes], evaluation: Evaluation) -> None:
     samples = {
         "Price of a request (credits)": [one.metrics.get("price", np.zeros(0)) for one in played],
         "Share of requests executed by peers": [one.metrics["delegated_share"] for one in played],
-        "Reward of a provider": [one.providers["reward"][one.is_active] for one in played],
+        "Reward of a provider,\nwithout the latency term": [one.providers["reward"][one.is_active] for one in played],
     }
     for axes, (title, values) in zip(panels, samples.items(), strict=True):
         axes.boxplot([one[np.isfinite(one)] for one in values], showfliers=False, medianprops={"color": RED})

@@ -19,6 +19,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.evaluation.drift_check import DriftCheck
+from wwwserve.agents.evaluation.output_files import check_output_file
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
@@ -82,6 +84,8 @@ class Settings:
     observations: str | None = None
 
     def __post_init__(self) -> None:
+        check_output_file("out", self.out, [".json"])
+        check_output_file("observations", self.observations, [".npz"])
         if len(set(self.policies)) < len(self.policies):
             raise ValueError(f"policies must name each policy once, got {self.policies}")
         if self.load != 1.0 and any(group.demand.trace for group in self.env.providers):
@@ -112,9 +116,10 @@ class EpisodeSetup:
         return range(1, steps, math.ceil(steps / MAX_OBSERVED_STEPS)) if self.observations else range(0)
 
 
-def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> dict[str, Any]:
+def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]", drift: DriftCheck | None = None) -> dict[str, Any]:
     """Run the episode under every policy; without policies, only compute the demand.
 
+    drift    watches the policies; None leaves the warnings to the nodes that play them
     returns  what the file holds, as plain values: demand (columns), providers, and for each policy its replays
     errors   ValueError when the demand differs between policies, which is a bug
     """
@@ -124,7 +129,7 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
         warn_once("env.buyers: nodes have no paying users, so these requests come from each provider's own users")
         setup = replace(setup, scenario=replace(setup.scenario, buyers=None))
     first = play(setup, load("local_only"), replays=1) if not policies else None
-    played = {policy.name: play(setup, policy, replays=setup.replays) for policy in with_distinct_names(policies)}
+    played = {policy.name: play(setup, policy, replays=setup.replays, drift=drift) for policy in with_distinct_names(policies)}
     lead = first or next(iter(played.values()))
     for name, found in played.items():
         _same_demand(lead["demand"], found["demand"], name)
@@ -151,7 +156,7 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
     }
 
 
-def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[str, Any]:
+def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int, drift: DriftCheck | None = None) -> dict[str, Any]:
     """Run one policy in `replays` copies of the episode; replay 0 equals the episode in a batch of one network.
 
     returns  demand, providers, delay_s, reward, observations, controller, dispatch and replays
@@ -164,6 +169,9 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     policy.adapt(batch.terms)
     if batch.scenario.limits.as_trained:
         policy.install(batch)
+    if drift:
+        policy.warn_of_other_market(batch)
+    record_drift = drift.watch(batch, policy) if drift else None
     places, apart = _places(batch, setup), setup.scenario.delay_s
     heads = len(batch.action_names)
     rows, shape = replays * batch.providers, (replays, batch.providers, heads)
@@ -183,6 +191,8 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
             warm_up = np.array((*WARM_UP_ACTION, middle_price(len(batch.terms.markups)))[:heads])
             actions = within_mask(warm_up, batch.masks.reshape(rows, -1) != 0).reshape(shape)
         batch.step(actions)
+        if record_drift:
+            record_drift()
         if batch.supervisor:
             actions = batch.supervisor.levels.reshape(shape)
         for level in range(chosen.shape[2]):
@@ -433,7 +443,9 @@ def main(arguments: Sequence[str]) -> int:
         print(error, file=sys.stderr)
         return 2
     print(market_of("record_episode", given.overrides), file=sys.stderr)
-    content = record_episode(setup, policies) | {"source": source()._asdict()}
+    drift = DriftCheck()
+    content = record_episode(setup, policies, drift) | {"source": source()._asdict()}
+    drift.warn()
     path = Path(settings.out) if settings.out else new_folder(f"runs/{settings.env.name}/record_episode") / "episode.json"
     write_whole(path, (json.dumps(content, allow_nan=False) + "\n").encode())
     print(f"wrote {path}")

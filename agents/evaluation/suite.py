@@ -21,6 +21,7 @@ import numpy as np
 from wwwserve.agents import fingerprint
 from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation import episodes, statistics
+from wwwserve.agents.evaluation.drift_check import DriftCheck, warning_once
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION, SEEDS
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult, comparison, merge, rounded
 from wwwserve.agents.jobs import Job, digest, resumable, run_jobs
@@ -49,7 +50,7 @@ MANY = "*"
 BRIEF = ("slo_attainment", "latency_s_mean")
 """Metrics of an entrant that is published in brief."""
 GROUP_METRICS = ("reward", "earned", "executed", "executed_tokens", "slo_attainment", "latency_s_mean", "stake")
-"""Metrics of a group of providers: means over its members."""
+"""Metrics of a group of providers: means over its members. `reward` leaves out the latency term."""
 TIME_SERIES_POINTS = 30
 RESULT_KIND = "wwwserve/results"
 
@@ -129,7 +130,8 @@ def run(experiments: Mapping[str, tuple[str, Experiment]], settings: Settings) -
     """
     cells = Path(settings.cells)
     jobs = {name: plan(suite, name, experiment, cells, settings.seeds) for name, (suite, experiment) in experiments.items()}
-    run_jobs("suite", chain.from_iterable(entrants.values() for entrants in jobs.values()), settings.workers)
+    with warning_once(chain.from_iterable(entrants.values() for entrants in jobs.values())) as all_jobs:
+        run_jobs("suite", all_jobs, settings.workers)
     for name, (suite, experiment) in experiments.items():
         print(f"wrote {publish(suite, name, experiment, jobs[name], Path(settings.output))}")
 
@@ -236,7 +238,9 @@ def _play(name: str, entrant: Entrant, overrides: tuple[str, ...], seeds: int, p
     """Run all seeds of one entrant, and write the result."""
     market = _market(overrides)
     who = _load(name, entrant, market.env.population)
-    write_cell(path, episodes.run_seeds(market, who, seeds, FIRST_SEED))
+    drift, watched = DriftCheck(), replace(who, name=entrant.policy)
+    write_cell(path, episodes.run_seeds(market, who, seeds, FIRST_SEED, on_batch=lambda batch, *_: drift.watch(batch, watched)))
+    drift.warn()
 
 
 FACTS = ("scenario", "first_seed", "seeds", "horizon_s", "relative", "slo")

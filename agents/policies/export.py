@@ -46,7 +46,9 @@ from wwwserve.agents.policies.policy import (
     Actions,
     Memory,
     OnnxPolicy,
+    PolicyLike,
     Sampling,
+    as_loaded,
     choose_levels,
     decide_switches,
     draw_stride,
@@ -61,6 +63,7 @@ from wwwserve.agents.policies.registry import (
     action_levels,
     folder_of,
     markups_of,
+    quote_on,
     read_card,
     require_markups,
 )
@@ -230,7 +233,7 @@ def _logit_count(actor: torch.nn.Module, version: int) -> int:
 
 
 def export(
-    policy: torch.nn.Module | BaseAlgorithm,
+    policy: torch.nn.Module | BaseAlgorithm | PolicyLike,
     folder: str | Path,
     origin: Origin | None = None,
     *,
@@ -244,7 +247,8 @@ def export(
              (n, 106), to logits (n, 20): 5 each of accept, forward, commit and price;
              in older markets, (n, 95) or (n, 73) to (n, 15). It is left as it is.
              A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory).
-             A model or policy brings along the interval, price levels, `heads` and `entries` of its environment
+             A model or policy brings along the interval, price levels, `heads` and `entries` of its environment.
+             A trained policy, named as in `load`, is copied with its card
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
     origin   the record of a run of train.py; other trainers leave it out
     decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs.
@@ -256,6 +260,11 @@ def export(
              on observations from the simulator
     """
     target = Path(folder)
+    if not isinstance(policy, torch.nn.Module | BaseAlgorithm):
+        if any(argument is not None for argument in (origin, decision_interval_s, vec_normalize, price_levels)):
+            rule = "origin, decision_interval_s, vec_normalize and price_levels need a torch module or a model"
+            raise PolicyError(f"{target.name}: {rule}, got {type(policy).__name__}; leave them out to copy a trained policy")
+        return _copy_trained(policy, target)
     trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
     terms = _training_terms(policy)
     if decision_interval_s is None:
@@ -295,6 +304,20 @@ def export(
                 os.replace(staging / name, target / name)
         else:
             os.rename(staging, target)
+    return target
+
+
+def _copy_trained(policy: PolicyLike, target: Path) -> Path:
+    loaded = as_loaded(policy)
+    trained = loaded.policy
+    if type(trained) is not OnnxPolicy or loaded.quote != quote_on(trained.card):
+        raise PolicyError(
+            f"{target.name}: export needs a torch module, a model, or one trained network without a suffix, got {loaded.name}; "
+            "commands and nodes take other policies without an export, by name, folder or package.module:Class"
+        )
+    card = read_card(trained.folder) | {"name": target.name}
+    write_whole(target / POLICY_FILE, (trained.folder / POLICY_FILE).read_bytes())
+    write_whole(target / CARD_FILE, _dump(card).encode())
     return target
 
 

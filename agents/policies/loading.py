@@ -1,8 +1,9 @@
-"""Loads a policy by its name, folder or class."""
+"""Turns whatever a user passes as a policy into a LoadedPolicy: a name, a folder, a class or an object."""
 
 import inspect
 import os
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,8 +13,9 @@ from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RuleP
 from wwwserve.agents.policies.fleet_rules import FloorOnly, TargetRule
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy, PartlyFixedPolicy
-from wwwserve.agents.policies.interface import Policy
+from wwwserve.agents.policies.interface import Policy, Sampling
 from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, member_seed
+from wwwserve.agents.policies.mixtures import mix_policies as mix_loaded
 from wwwserve.agents.policies.registry import (
     CLASS,
     FORMULA,
@@ -34,23 +36,29 @@ from wwwserve.market.action import NOOP
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 
+PolicyLike = str | os.PathLike[str] | Policy | type[Policy] | LoadedPolicy
+"""What `load` takes."""
+
 _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
 
 _RULE_CLASSES: dict[str, Callable[[], Any]] = {"floor_only": FloorOnly, HINDSIGHT: Hindsight, **STRANGERS}
 
 
-def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
-    """Find a policy by name or folder.
+def load(name_or_path: PolicyLike, *, seed: int = 0) -> LoadedPolicy:
+    """Find a policy by name or folder, or take one of your own.
 
     name_or_path  a built-in policy (`rules` in games.py), constant:ACCEPT-FORWARD-COMMIT (levels 0..4), the name of a folder in
                   policies_trained, or the path of a folder; behind these two, levels that are held fixed: ppo_wwwserve:x-x-4;
                   or package.module:Class, a class with the methods of Policy that is made without arguments;
                   package.module:function, a quote function, alone or behind a policy: specialist+package.module:function;
-                  +formula behind a trained policy, for its levels without its learned quote: ppo_router+formula
+                  +formula behind a trained policy, for its levels without its learned quote: ppo_router+formula;
+                  an object with the methods of Policy, which is not copied, or its class; a loaded policy, which is copied
     seed          of the draws of `random` and of trained policies
-    errors        PolicyError for a name that is not known and for a folder that cannot be used
+    errors        PolicyError for a name that is not known, a folder that cannot be used, and an object that is no policy
     """
+    if not isinstance(name_or_path, str | os.PathLike | int):  # a folder's name may be a number
+        return _load_object(name_or_path, seed)
     text = str(name_or_path)
     if split_quote(text)[1] or (CLASS.fullmatch(text) and inspect.isfunction(_import(text))):
         return _with_named_quote(text, seed)
@@ -58,10 +66,10 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     policy: Policy
     if found.folder is not None:
         if found.levels is None:
-            return load_trained(found.folder, sample_seed=seed)
+            return _load_folder(found.folder, seed)
         policy = PartlyFixedPolicy(found.folder, found.levels, sample_seed=seed)
     elif CLASS.fullmatch(text):
-        policy = _make(text)
+        policy = _make(text, _import(text))
     elif scaler := TARGET.fullmatch(text):
         policy = (AUTOSCALERS | {"target_rule": TargetRule})[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
     elif text in _RULE_CLASSES:
@@ -80,6 +88,58 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     return LoadedPolicy(text, found.controller, _dispatch_of(policy, found.dispatch), policy, quote=_quote_of(policy))
 
 
+def _load_object(given: Any, seed: int) -> LoadedPolicy:
+    if isinstance(given, LoadedPolicy):
+        return given.with_draws_of(seed)
+    if isinstance(given, MarketRules):  # it has no actions of its own
+        return load(given.name)
+    if isinstance(given, type):
+        given = _make(given.__name__, given)
+    if not all(callable(getattr(given, method, None)) for method in ("reset", "act")):
+        raise PolicyError(
+            "policy: must be a name, a folder, or an object with reset(decision_interval_s) and act(observation, mask), "
+            f"got {type(given).__name__}; write a torch or Stable-Baselines3 model to a folder by wwwserve.export(model, folder)"
+        )
+    name = getattr(given, "name", None)
+    name = name if isinstance(name, str) else type(given).__name__
+    loaded = LoadedPolicy(name, "policy", _dispatch_of(given, "market"), given, quote=_quote_of(given))
+    return loaded.with_draws_of(seed) if isinstance(given, Sampling | Lineup) else loaded
+
+
+def as_loaded(policy: PolicyLike, seed: int = 0) -> LoadedPolicy:
+    """Load a policy, unless it is loaded."""
+    return policy if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
+
+
+def load_each(policies: Iterable[PolicyLike] | PolicyLike, seed: int) -> list[LoadedPolicy]:
+    """Load the policies of a comparison. Objects of one class are numbered: Linear, Linear_2."""
+    is_several = isinstance(policies, Iterable) and not isinstance(policies, str) and not hasattr(policies, "act")
+    given: Any = policies if is_several else [policies]
+    counts: Counter[str] = Counter()
+    loaded = []
+    for policy in given:
+        one = as_loaded(policy, seed)
+        if one.name == type(policy).__name__:
+            counts[one.name] += 1
+            if counts[one.name] > 1:
+                one = replace(one, name=f"{one.name}_{counts[one.name]}")
+        loaded.append(one)
+    return with_distinct_names(loaded)
+
+
+def mix_policies(default: PolicyLike, overrides: Mapping[int, PolicyLike], providers: int) -> LoadedPolicy:
+    """Combine `default`, for all providers of a market, with overrides for some of them; without overrides, return `default`.
+
+    default    a name, a folder or an object, as in `load`
+    overrides  provider -> its policy, likewise. Policies draw independently, even if they were loaded with the same seed
+    errors     PolicyError for a provider that does not exist, and for a scheduler, which controls the whole market
+    """
+    keys = {provider: str(one) if isinstance(one, str | os.PathLike) else id(one) for provider, one in overrides.items()}
+    distinct = {key: overrides[provider] for provider, key in keys.items()}  # each acts once for all its providers
+    loaded = {key: as_loaded(policy) for key, policy in distinct.items()}
+    return mix_loaded(as_loaded(default), {provider: loaded[key] for provider, key in keys.items()}, providers)
+
+
 def _with_named_quote(text: str, seed: int) -> LoadedPolicy:
     levels, quote = split_quote(text)
     if quote == FORMULA:
@@ -94,15 +154,28 @@ def _with_named_quote(text: str, seed: int) -> LoadedPolicy:
     return base.with_quote(text, QuoteFunction(function=function))
 
 
-def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:
-    """Load the trained policy of a folder; errors as in OnnxPolicy."""
+def load_trained(folder: PolicyLike, *, sample_seed: int | None = 0) -> LoadedPolicy:
+    """Load the trained policy of a folder, or else any policy as in `load`.
+
+    sample_seed  of its draws; None takes the most probable levels
+    errors       PolicyError
+    """
+    if isinstance(folder, str | os.PathLike) and Path(folder).is_dir():
+        return _load_folder(Path(folder), sample_seed)
+    loaded = load(folder, seed=sample_seed or 0)
+    if sample_seed is None:
+        loaded.take_most_probable()
+    return loaded
+
+
+def _load_folder(folder: Path, sample_seed: int | None) -> LoadedPolicy:
     members = [
-        load_trained(member, sample_seed=None if sample_seed is None else member_seed(sample_seed, index))
-        for index, member in enumerate(members_of(Path(folder)))
+        _load_folder(member, None if sample_seed is None else member_seed(sample_seed, index))
+        for index, member in enumerate(members_of(folder))
     ]
     if members:
-        name = Path(folder).resolve().name
-        return replace(members[0], name=name, policy=Lineup(name, members, read_card(Path(folder))))
+        name = folder.resolve().name
+        return replace(members[0], name=name, policy=Lineup(name, members, read_card(folder)))
     policy = OnnxPolicy(folder, sample_seed=sample_seed)
     return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))
 
@@ -132,7 +205,7 @@ def _dispatch_of(policy: Policy, usual: Dispatch) -> Dispatch:
 
 
 def _quote_of(policy: Policy) -> QuoteFunction:
-    return quote_on(policy.card if isinstance(policy, OnnxPolicy) else {})
+    return quote_on((policy.card or {}) if isinstance(policy, OnnxPolicy | Lineup) else {})
 
 
 def _import(text: str) -> Any:
@@ -142,12 +215,11 @@ def _import(text: str) -> Any:
         raise PolicyError(str(error)) from None
 
 
-def _make(text: str) -> Policy:
-    """Make a policy of the class that package.module:Class names.
+def _make(text: str, kind: Any) -> Policy:
+    """Make a policy of the class that `text` names.
 
-    errors  PolicyError when there is no such class, when it is no policy, or when it does not find a file
+    errors  PolicyError when it is no policy, or when it does not find a file
     """
-    kind = _import(text)
     missing = [method for method in ("reset", "act") if not hasattr(kind, method)]
     if missing:
         raise PolicyError(f"policies: {text} has no {missing[0]}; it needs reset(decision_interval_s) and act(observation, mask)")

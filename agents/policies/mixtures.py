@@ -136,10 +136,7 @@ class LoadedPolicy:
     def _install_in_batch(self, market: "BatchedMarket") -> None:
         self._check_front_door(market)
         self._seat(market.providers)
-        parties = self._parties()
-        for name, card in {getattr(one, "name", self.name): getattr(one, "card", None) for one in parties}.items():
-            if card and (other := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
-                print(f"{name}: {other}", file=sys.stderr)
+        self.warn_of_other_market(market)
         market.set_controller(self.controller)
         for provider, override in self.overrides.items():
             market.set_controller(override.controller, [provider])
@@ -150,12 +147,26 @@ class LoadedPolicy:
         market.set_quote(self.quote)
         for provider, override in self.overrides.items():
             market.set_quote(override.quote, [provider])
-        for party in parties:
-            if other := market_difference(getattr(party, "card", {}), market.terms):
-                print(f"{getattr(party, 'name', self.name)}: {other}", file=sys.stderr)
         self.attach(market)
         if market.scenario.limits.as_trained:
-            market.supervisor = Supervisor(market, [_member_for(self, provider).policy for provider in range(market.providers)])
+            market.supervisor = Supervisor(market, [self.of_provider(provider).policy for provider in range(market.providers)])
+
+    def warn_of_other_market(self, market: "BatchedMarket") -> None:
+        """Warn once of each trained policy whose task or kind of market was another."""
+        for party in self._parties():
+            if card := getattr(party, "card", None):
+                task = task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)
+                terms = market_difference(card, market.terms) if hasattr(market, "terms") else None
+                for difference in filter(None, (task, terms)):
+                    warn_once(f"{getattr(party, 'name', self.name)}: {difference}")
+
+    def of_provider(self, provider: int) -> "LoadedPolicy":
+        """Return the part of a mix or a lineup that controls one provider."""
+        if isinstance(self.policy, MixedPolicy):
+            return self.overrides.get(provider) or self.policy.default.of_provider(provider)
+        if not isinstance(self.policy, Lineup):
+            return self
+        return replace(self.policy.members[provider % len(self.policy.members)], name=self.name, quote=self.quote)
 
     def _hold_always_on(self, market: "BatchedMarket") -> None:
         """Exempt the engines of `always_on` from the release of an idle market, which a target enforces on any policy."""
@@ -322,14 +333,6 @@ def member_seed(seed: int, index: int) -> int:
     return seed + (index << 32)
 
 
-def _member_for(loaded: LoadedPolicy, provider: int) -> LoadedPolicy:
-    if isinstance(loaded.policy, MixedPolicy):
-        return loaded.overrides.get(provider) or _member_for(loaded.policy.default, provider)
-    if not isinstance(loaded.policy, Lineup):
-        return loaded
-    return replace(loaded.policy.members[provider % len(loaded.policy.members)], quote=loaded.quote)
-
-
 def _with_own_draws(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy]) -> dict[int, LoadedPolicy]:
     """Replace each override whose seed another policy has by a copy with a new seed."""
     members = default.policy.members if isinstance(default.policy, Lineup) else [default]
@@ -347,11 +350,7 @@ def _with_own_draws(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy]
 
 
 def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], providers: int) -> LoadedPolicy:
-    """Combine `default`, for all providers of a market, with overrides for some of them; without overrides, return `default`.
-
-    overrides  provider -> its policy. Policies draw independently, even if they were loaded with the same seed
-    errors     PolicyError for a provider that does not exist, and for a scheduler, which controls the whole market
-    """
+    """Do what `wwwserve.mix_policies` does, for policies that are loaded."""
     for provider, override in overrides.items():
         if not 0 <= provider < providers:
             raise PolicyError(f"{override.name}: provider must be in [0, {providers - 1}], got {provider}")
@@ -367,5 +366,5 @@ def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], p
         default = replace(default, policy=default.policy.default.policy, overrides={})
     if isinstance(default.policy, Lineup):
         default.policy.seat(providers)
-    overrides = _with_own_draws(default, {provider: _member_for(override, provider) for provider, override in overrides.items()})
+    overrides = _with_own_draws(default, {provider: override.of_provider(provider) for provider, override in overrides.items()})
     return replace(default, policy=MixedPolicy(default, overrides, providers), overrides=dict(overrides))

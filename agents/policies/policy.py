@@ -20,8 +20,8 @@ from wwwserve.agents.policies.inference import (
     draw_stride,
 )
 from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling
-from wwwserve.agents.policies.loading import load, load_trained, with_distinct_names
-from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, MixedPolicy, member_seed, mix_policies
+from wwwserve.agents.policies.loading import PolicyLike, as_loaded, load, load_each, load_trained, mix_policies, with_distinct_names
+from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, MixedPolicy, member_seed
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, read_card
 
 __all__ = [
@@ -48,13 +48,16 @@ __all__ = [
     "PartlyFixedPolicy",
     "Policy",
     "PolicyError",
+    "PolicyLike",
     "RulePolicy",
     "Sampling",
     "UniformPolicy",
+    "as_loaded",
     "choose_levels",
     "decide_switches",
     "draw_stride",
     "load",
+    "load_each",
     "load_trained",
     "member_seed",
     "mix_policies",

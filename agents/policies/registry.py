@@ -76,6 +76,7 @@ TARGET = re.compile(
     r"(?::(?=.*[1-9])(\d*\.?\d+))?"
 )
 """An autoscaler, with a target other than its default: hpa:0.5."""
+_MAX_LISTED = 3
 CARD_VERSION = 1
 CARD_FILE, POLICY_FILE = "card.yaml", "policy.onnx"
 ACTION_LEVELS = {"accept": ACCEPT_LEVELS, "forward": FORWARD_LEVELS, "commit": COMMIT_LEVELS}
@@ -277,6 +278,11 @@ def read_card(folder: Path) -> dict[str, Any]:
     """
     path = folder / CARD_FILE
     if not path.is_file():
+        if inside := _policies_inside(folder):
+            more = f" and {len(inside) - _MAX_LISTED} more" if len(inside) > _MAX_LISTED else ""
+            listed = ", ".join(map(str, inside[:_MAX_LISTED]))
+            which = "the policy" if len(inside) == 1 else "one of the policies"
+            raise PolicyError(f"{folder}: is not a policy, since it has no {CARD_FILE}; name {which} inside it: {listed}{more}")
         raise PolicyError(f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, from wwwserve train")
     try:
         card = parse_yaml(path.read_bytes(), str(path))
@@ -306,6 +312,12 @@ def read_card(folder: Path) -> dict[str, Any]:
             raise PolicyError(f"{path}: quote_weights must map known names to [-20, 20], got {name}: {weight}; {way_out}")
     _check_ranges(path, card["observation"].get("ranges", {}))
     return dict(card)
+
+
+def _policies_inside(folder: Path) -> list[Path]:
+    """List the policies in a run's folder, or else those in a folder of runs, the latest first."""
+    cards = [*folder.glob(f"[!.]*/{CARD_FILE}")] or folder.glob(f"[!.]*/[!.]*/{CARD_FILE}")
+    return sorted((card.parent for card in cards), reverse=True)
 
 
 def _check_steps(path: Path, card: Mapping[str, Any]) -> None:

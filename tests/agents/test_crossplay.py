@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from wwwserve import Simulation, cli, load, scenario, terms
+from wwwserve import Simulation, cli, load, market_v4, play, scenario, terms
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.policies.policy import mix_policies
 
@@ -37,3 +37,16 @@ def test_a_cell_is_the_reward_of_the_focal_provider_among_the_others(tmp_path: P
 def test_an_impossible_table_is_refused(word: str, error: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["crossplay", word]) == 2
     assert error in capsys.readouterr().err
+
+
+def test_the_reward_is_that_of_step_without_the_latency_term_and_says_so(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    words = ["env=tiny", "market=open", "policies=[pricing_rule,always_on]", "seeds=2", "first_seed=7", f"output={tmp_path}"]
+    assert cli.main(["crossplay", *words]) == 0
+    tables = json.loads((tmp_path / "crossplay.json").read_text())
+    env = market_v4.parallel_env("tiny")
+    steps = [env.step(actions) for actions in play("pricing_rule", env, seed=7)]
+    total = sum(rewards["provider_0"] + 0.2 * infos["provider_0"]["latency"] for _, rewards, _, _, infos in steps)
+    assert tables["per_seed"]["pricing_rule"]["pricing_rule"][0] == pytest.approx(total)
+    assert "without the latency term" in tables["titles"]["reward"] and tables["titles"]["reward"] in capsys.readouterr().out

@@ -109,7 +109,7 @@ def _in_lines(sentences: Sequence[str]) -> str:
 
 def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
     if WELFARE_CURVE in curves:
-        axes.set_title("Welfare (sum of rewards) on fixed episodes")
+        axes.set_title("Welfare (rewards without latency) on fixed episodes")
         axes.plot(*np.transpose(curves[WELFARE_CURVE]), "o-", color=BLUE, linewidth=2.2, markersize=4, label="this run", zorder=3)
         if QUOTE_CURVE in curves:
             points = [curves[WELFARE_CURVE][-1], *curves[QUOTE_CURVE]]

@@ -6,7 +6,7 @@ import gymnasium
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.policies.policy import LoadedPolicy, load
+from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.agents.policies.registry import HINDSIGHT, PolicyError
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.env import MarketParallelEnv
@@ -16,7 +16,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     """Made by `gymnasium.make("wwwserve/provider-v1", others="ppo_general")`, after `import wwwserve`.
 
     scenario     as in wwwserve/market-v1, and so are all other arguments of that environment
-    others       policy of all other providers: specialist, paper, local_only, random, constant:3-2-2, a trained one, or a class
+    others       policy of all other providers: a name such as specialist or constant:3-2-2, a folder or an object, as in `load`
     provider     index of the one that learns; episodes that it takes no part in are skipped (`min_providers`)
     errors       ValueError
 
@@ -26,7 +26,9 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     metadata = MarketParallelEnv.metadata
 
-    def __init__(self, scenario: Any = "wwwserve", *, others: str = "specialist", provider: int = 0, **arguments: Any) -> None:
+    def __init__(
+        self, scenario: Any = "wwwserve", *, others: PolicyLike = "specialist", provider: int = 0, **arguments: Any
+    ) -> None:
         self.market = MarketParallelEnv(scenario, **(arguments | {"mask": "info"}))
         agents = self.market.possible_agents
         if not 0 <= provider < len(agents):
@@ -44,7 +46,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         found = load(self.others, seed=seed)
         is_own_front_door = found.dispatch == "front_door" and self.market.batch.scenario.front_door
         if found.name == HINDSIGHT or (found.dispatch != "market" and not is_own_front_door):
-            raise PolicyError(f"wwwserve/provider: others={self.others} controls all providers, and none is left to learn")
+            raise PolicyError(f"wwwserve/provider: others={found.name} controls all providers, and none is left to learn")
+        found.warn_of_other_market(self.market.batch)
         found.adapt(self.market.batch.terms)
         if self.market.batch.terms.elastic:
             found.attach(self.market.batch)
@@ -58,13 +61,18 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         if seed is not None:
             self._rivals = self._load(seed)  # whose draws begin anew, too
         batch = self.market.batch
-        batch.set_controller(self._rivals.controller)
+        for other in range(batch.providers):
+            if other != self.provider:
+                rival = self._rivals.overrides.get(other, self._rivals)
+                batch.set_controller(rival.controller, [other])
+                batch.set_quote(rival.quote, [other])
         batch.set_controller("policy", [self.provider])
-        batch.set_quote(self._rivals.quote, [other for other in range(batch.providers) if other != self.provider])
         seen, infos = self.market.reset(seed, options)
         while batch.present()[0] <= self.provider:
             seen, infos = self.market.reset()
         self._rivals.player.reset(batch.scenario.decision_interval_s)
+        if self.render_mode == "human":
+            self.render()
         return seen[self._name], infos[self._name]
 
     def step(self, action: Any) -> tuple[NDArray[np.float32], float, bool, bool, dict[str, Any]]:

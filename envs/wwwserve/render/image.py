@@ -221,7 +221,7 @@ def _earnings(canvas: _Canvas, scene: Snapshot, earnings: Earnings) -> None:
             canvas.bar(zero + min(width, 0.0), middle - 0.15 * step, abs(width), 0.3 * step, colour)
             canvas.text(zero + max(width, 0.0) + 5, middle, f"{round(values[provider]):+,}", min(12, int(0.45 * step)), colour)
     canvas.text(BARS, 576, "profit: sales minus purchases and GPU cost", 12, PROFIT)
-    canvas.text(BARS, 595, "reward: profit plus the value of serving own users", 12, REWARD)
+    canvas.text(BARS, 595, "reward, without latency: profit + serving own users", 12, REWARD)
     if earnings.markup is not None:
         canvas.text(BARS, 614, "price: markup on the cost of a request", 12, FAINT)
 

@@ -1,0 +1,59 @@
+"""Whatever plays a policy outside its training warns of it once."""
+
+import json
+
+import pytest
+
+import wwwserve
+from wwwserve import cli
+from wwwserve.agents.benchmark.entries import Task, enter_policy
+from wwwserve.agents.evaluation import suite
+from wwwserve.agents.evaluation.drift_check import warning_once
+from wwwserve.agents.jobs import Job
+from wwwserve.conf.validation import warn_once
+
+POLICY, OF_OTHER_MARKET = "ppo_provider_v4", "ppo_general"
+
+
+def market(load):
+    return ["env=tiny", "market=open", f"env.providers.0.demand.schedule=[[45,{load},{load}]]"]
+
+
+def counts(caplog):
+    return caplog.text.count(f"inputs of {POLICY} stay far outside"), caplog.text.count(f"{OF_OTHER_MARKET}: was trained for")
+
+
+@pytest.fixture(autouse=True)
+def _forget_earlier_warnings(tmp_path, monkeypatch):
+    warn_once.cache_clear()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("wwwserve.agents.evaluation.plots.draw", lambda *_: None)
+
+
+@pytest.mark.parametrize(("load", "warnings"), [(2.0, 1), (0.1, 0)])
+@pytest.mark.parametrize("command", ["evaluate seeds=2", "crossplay seeds=2", "record replays=2"])
+def test_a_command_warns_once(command, load, warnings, caplog):
+    assert cli.main([*command.split(), *market(load), f"policies=[{POLICY},{OF_OTHER_MARKET}]"]) == 0
+    assert counts(caplog) == (warnings, 1)
+
+
+def test_the_jobs_of_benchmarks_and_suites_warn_once_together(tmp_path, caplog):
+    task = Task("?", market(2.0), 2, others=OF_OTHER_MARKET)
+    experiment = suite.Experiment("?", market(3.0), 2, entrants={"renamed": suite.Entrant(POLICY)})
+    entry = Job("entry", tmp_path / "entry.json", lambda path: enter_policy(POLICY, task, {}, path))
+    with warning_once([entry, *suite.plan("mine", "load", experiment, tmp_path).values()]) as jobs:
+        for job in jobs:
+            job.work(job.path)
+            warn_once.cache_clear()  # as in another process
+        assert counts(caplog) == (0, 0)
+    assert counts(caplog) == (1, 1) and caplog.text.count("stay far outside") == 1
+    assert len(json.loads(entry.path.read_text())["welfare"]) == 2
+
+
+def test_a_loop_over_episodes_warns_once(caplog):
+    overrides = {"env.name": "overloaded", "env.providers.0.demand.schedule": [[45, 2, 2]]}
+    env = wwwserve.market_v4.parallel_env("tiny", overrides=overrides)
+    for seed in range(2):
+        for actions in wwwserve.play(POLICY, env, seed=seed):
+            env.step(actions)
+    assert counts(caplog) == (1, 0)
