@@ -464,7 +464,7 @@ class NodeStatus:
         }
 
     def _reward(self) -> float | None:
-        """Return the reward of a provider of an elastic market since the node's start, by the weights on its policy's card."""
+        """Return an elastic provider's reward since the node's start, by its card's weights and without the latency term."""
         report, totals, trade = self._engines(), self.totals(), self._trade()
         if not report.get("miss_cost") or not trade:
             return None

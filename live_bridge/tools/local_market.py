@@ -286,6 +286,7 @@ def _attained(show: MarketRun) -> float:
 def _nodes(show: MarketRun, states: Sequence[NodeState | None], cluster: LocalCluster) -> Table:
     table = Table(title="the market (from peers: requests of peers)", title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     is_elastic = show.episode.is_elastic
+    table.caption = "reward: without the latency term" if is_elastic else None
     shaped = _shaped_rewards(show, states) if isinstance(show.episode.reward, FunctionReward) else []
     for name in ("node", "engine"):
         table.add_column(name)

@@ -88,7 +88,7 @@ BOUNDS = (
 """All bounds with their reasons; the load is that of the simulated run."""
 ELASTIC_BOUNDS = (
     Tolerance("gpu_cost", "points", 0.05, 0.05, 0.05, "elastic markets: dollars spent on engines, as a share of always on"),
-    Tolerance("welfare", "relative", None, None, None, "elastic markets: the sum of rewards; it follows from attainment and cost"),
+    Tolerance("welfare", "relative", None, None, None, "elastic markets: the sum of rewards without the latency term"),
 )
 PRICE = Tolerance("mean_price", "relative", 0.15, 0.15, 0.15, "open market: credits per paid request")
 CACHE = Tolerance("cache_hit_rate", "points", None, None, None, "conversations: cached prompt tokens, if the engines report them")

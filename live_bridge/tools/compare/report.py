@@ -96,7 +96,7 @@ def observed_entries(flagged: Sequence[behaviour.EntryDifference]) -> Table:
 
 def providers(episode: Episode, live: Plays) -> Table:
     """Return the table of each provider's GPU cost and reward under each policy."""
-    table = Table(title="providers: simulated / live", title_justify="left")
+    table = Table(title="providers: simulated / live", title_justify="left", caption="reward: without the latency term")
     for name in ("policy", "node", "engine"):
         table.add_column(name)
     for name in ("GPU cost ($)", "starts", "reward"):
