@@ -57,7 +57,7 @@ class Settings(Simulation):
     def __post_init__(self) -> None:
         super().__post_init__()
         check_output_folder("output", self.output)
-        check_output_file("gif", self.gif, list(ANIMATION_FORMATS))
+        check_output_file("gif", self.gif, list(ANIMATION_FORMATS), strict=True)
         check_tables(self, self.table_episodes, "seeds", self.seeds, len(self.policy_names))
 
     def unused_settings(self) -> Iterator[Unused]:
@@ -185,7 +185,7 @@ def run_seeds(
         market = make_batch(simulation, policy, first_seed, chunk, record=True)
         on_actions = on_batch(market, policy.name, chunk.start) if on_batch else None
         parts.append(_evaluation_of(market, policy, play_episodes(market, policy, on_step, on_actions), first_seed, first, stride))
-        del market  # before the next one takes its memory
+        del market, on_actions  # before the next one takes its memory
     return replace(parts[0], seeds=seeds, played={policy.name: join_results([part.played[policy.name] for part in parts])})
 
 

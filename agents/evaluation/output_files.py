@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from pathlib import Path
 
+from wwwserve.conf.validation import warn_once
+
 ANIMATION_FORMATS = {".gif": "GIF", ".png": "PNG", ".apng": "PNG", ".webp": "WEBP"}
 """Pillow's formats by suffix."""
 _FORMAT_SUFFIXES = {
@@ -14,8 +16,8 @@ _FORMAT_SUFFIXES = {
 """Suffixes that promise a format. A name with another suffix, or with none, gets the setting's usual format."""
 
 
-def check_output_file(key: str, name: str | None, suffixes: Sequence[str]) -> None:
-    """Raise ValueError for a name that cannot be written, or promises another format than those of `suffixes`."""
+def check_output_file(key: str, name: str | None, suffixes: Sequence[str], *, strict: bool = False) -> None:
+    """Raise ValueError for a name that cannot be written. Warn of a format that `suffixes` lack, or refuse it if `strict`."""
     if not name:
         return
     path = Path(name)
@@ -23,7 +25,10 @@ def check_output_file(key: str, name: str | None, suffixes: Sequence[str]) -> No
         raise ValueError(f"{key} must name a file, got the folder {name}; write {key}={path / f'episode{suffixes[0]}'}")
     if path.suffix.lower() in _FORMAT_SUFFIXES.difference(suffixes):
         way_out = f"write {key}={path.with_suffix(suffixes[0])}"
-        raise ValueError(f"{key} is written as {' or '.join(suffixes)}, got {name}; {way_out}")
+        mismatch = f"{key} is written as {' or '.join(suffixes)}, got {name}; {way_out}"
+        if strict:
+            raise ValueError(mismatch)
+        warn_once(mismatch)
     _check_no_file(key, name, path.parent)
 
 

@@ -154,7 +154,7 @@ class LoadedPolicy:
     def warn_of_other_market(self, market: "BatchedMarket") -> None:
         """Warn once of each trained policy whose task or kind of market was another."""
         for party in self._parties():
-            if card := getattr(party, "card", None):
+            if isinstance(card := getattr(party, "card", None), Mapping):  # a user's class may mean something else by it
                 task = task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)
                 terms = market_difference(card, market.terms) if hasattr(market, "terms") else None
                 for difference in filter(None, (task, terms)):

@@ -404,7 +404,11 @@ class MarketView:
 
     @cached_property
     def np_random(self) -> np.random.Generator:
-        """The generator of wrappers, which `reset` seeds. The market never draws from it."""
+        """The generator of wrappers. `reset` seeds it, unless you have replaced it. The market never draws from it."""
+        return self._wrapper_random
+
+    @cached_property
+    def _wrapper_random(self) -> np.random.Generator:
         return np.random.default_rng()
 
     @property
@@ -500,7 +504,7 @@ class MarketView:
         if episode and seed is None:
             raise ValueError(f"wwwserve/market: options['episode'] = {episode} needs a seed; pass the evaluation's first_seed")
         if seed is not None:
-            self.np_random = np.random.default_rng(int(seed))
+            self._wrapper_random.bit_generator.state = np.random.PCG64(int(seed)).state
         self._seeded = self._seeded or seed is not None
         if not self._seeded:
             seed = secrets.randbits(31)
@@ -529,7 +533,7 @@ class MarketView:
         self.cycles += 1
         if self._renderer is not None:
             self._renderer.note()
-            self._renderer.show_if_human()
+            self._renderer.show_if_human(self)
         return self._over()
 
     def _over(self) -> bool:

@@ -84,7 +84,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         self.batch.reset(seed)
         if self._renderer is not None:
             self._renderer.restart()
-            self._renderer.show_if_human()
+            self._renderer.show_if_human(self)
         nobody = np.zeros(self.num_envs, bool)
         return self._observe(), self._infos(nobody, nobody)
 
@@ -114,7 +114,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         batch.step(taken.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:
             self._renderer.note()
-            self._renderer.show_if_human()
+            self._renderer.show_if_human(self)
         ended = batch.truncated.repeat(batch.providers)
         rewards = batch.rewards.reshape(-1).copy()
         return self._observe(), rewards, np.zeros(self.num_envs, bool), ended, self._infos(ended, (taken != levels).any(axis=1))

@@ -83,7 +83,7 @@ class MarketVecEnv(VecEnv):
         self._lengths[:] = 0
         if self._renderer is not None:
             self._renderer.restart()
-            self._renderer.show_if_human()
+            self._renderer.show_if_human(self)
         return self._observe()
 
     @property
@@ -112,7 +112,7 @@ class MarketVecEnv(VecEnv):
         batch.step(levels.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:
             self._renderer.note()
-            self._renderer.show_if_human()
+            self._renderer.show_if_human(self)
         self._returns += batch.rewards.reshape(-1)
         self._lengths += 1
         dones = batch.truncated.repeat(batch.providers)

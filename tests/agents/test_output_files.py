@@ -1,7 +1,9 @@
-"""An output file has the format of its name, or is refused before anything is played."""
+"""An output file has the format of its name, or the command says otherwise before it plays."""
 
+import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 from PIL import Image
 
@@ -18,8 +20,7 @@ from wwwserve.agents.evaluation.episodes import Settings
         ("evaluate gif=file/x.gif", "file is a file"),
         ("evaluate output=file", "file is a file"),
         ("crossplay output=file/results", "file is a file"),
-        ("record out=x.csv", "write out=x.json"),
-        ("record observations=x.json", "write observations=x.npz"),
+        ("record out=folder", "out must name a file"),
     ],
 )
 def test_an_output_that_cannot_be_written_is_refused(words, error, tmp_path, monkeypatch, capsys):
@@ -38,3 +39,12 @@ def test_an_animation_has_the_format_of_its_name(name, kind, tmp_path, monkeypat
     evaluate.record_gif(settings, load("always_on"), 0, Path(settings.gif))
     with Image.open(settings.gif) as animation:
         assert (animation.format, animation.n_frames) == (kind, 2)
+
+
+def test_a_recording_is_written_under_any_name_with_a_warning(tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    assert cli.main(["record", "env=tiny", "replays=1", "policies=[always_on]", "out=x.csv", "observations=y.json"]) == 0
+    assert "write out=x.json" in caplog.text and "write observations=y.npz" in caplog.text
+    assert "demand" in json.loads(Path("x.csv").read_text())
+    with np.load("y.json") as arrays:
+        assert "observations" in arrays

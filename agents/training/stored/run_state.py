@@ -5,7 +5,7 @@ import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Self
@@ -22,6 +22,8 @@ from wwwserve.former_names import without_unused
 from wwwserve.packages import version
 
 CHECKPOINT_FILE = "checkpoint.pt"
+_VARIANT_FILE = ".variant"
+"""Apart from STATE_FILE, in which 0.13.0 refuses further keys."""
 SEE_CONFIG = "  # with the config below"
 """Ends the command of a run from Python, which names only its main settings."""
 
@@ -35,10 +37,16 @@ class RunState:
 
     @classmethod
     def read(cls, folder: Path) -> Self:
-        return StoredRun(folder).state(cls)
+        state, file = StoredRun(folder).state(cls), folder / _VARIANT_FILE
+        return replace(state, variant=file.read_text("utf-8")) if file.exists() else state
 
     def write(self, folder: Path) -> None:
-        write_whole(folder / STATE_FILE, json.dumps(asdict(self)).encode())
+        values = asdict(self)
+        if variant := values.pop("variant"):
+            write_whole(folder / _VARIANT_FILE, variant.encode())
+        else:
+            (folder / _VARIANT_FILE).unlink(missing_ok=True)
+        write_whole(folder / STATE_FILE, json.dumps(values).encode())
 
     def reproduce_command(self, name: str) -> str:
         """Chain the legs, so that each writes the checkpoint from which the next one started."""
@@ -78,7 +86,8 @@ def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
     if not files:
         return
     backup = new_folder(folder / "replaced")
-    for pattern in (CONFIG_FILE, "metrics.csv", "evaluation.json", STATE_FILE, INPUTS_FILE, STAMP_FILE, ".hydra/*.yaml"):
+    records = STATE_FILE, _VARIANT_FILE, INPUTS_FILE, STAMP_FILE
+    for pattern in (CONFIG_FILE, "metrics.csv", "evaluation.json", *records, ".hydra/*.yaml"):
         for file in folder.glob(pattern):
             write_whole(backup / file.relative_to(folder), file.read_bytes())
     for file in files:

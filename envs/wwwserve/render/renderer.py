@@ -60,8 +60,12 @@ class Renderer:
         self._due += self.batch.reward_parts[0, :, :2].T
         self._rewards += self.batch.rewards[0] + self.batch.latency_penalties[0]
 
-    def show_if_human(self) -> None:
-        if self.mode == "human":
+    def show_if_human(self, env: Any) -> None:
+        """A user's subclass with its own `render` decides by itself what is shown, and when."""
+        if self.mode != "human":
+            return
+        ours = next(kind for kind in type(env).__mro__ if kind.__module__.startswith("wwwserve.envs."))
+        if type(env).render is ours.render:
             self.render()
 
     def render(self) -> str | NDArray[np.uint8] | None:

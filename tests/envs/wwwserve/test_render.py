@@ -160,6 +160,18 @@ def test_human_mode_shows_each_step_once(interface: str, calls_render: bool, cap
     env.close()
 
 
+def test_a_subclass_with_its_own_render_shows_nothing_else(capsys: pytest.CaptureFixture[str]) -> None:
+    class OwnPicture(wwwserve.MarketParallelEnv):
+        def render(self) -> None:
+            print("own picture")
+
+    env = OwnPicture("tiny", market="wwwserve", render_mode="human")
+    env.reset()
+    env.step(dict.fromkeys(env.agents, np.array([4, 2, 4])))
+    env.render()
+    assert capsys.readouterr().out == "own picture\n"
+
+
 def test_two_markets_share_a_terminal_and_restore_it_without_close(monkeypatch, capsys: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr(rich, "_console", Console(force_terminal=True))

@@ -101,3 +101,10 @@ def test_a_seed_sets_the_generator_and_copies_continue_its_draws(make):
     assert [one.np_random.random() for one in copies] == [second] * 2 and second != first
     env.reset(seed=np.int64(5))
     assert env.np_random.random() == first
+
+
+def test_a_reset_keeps_a_generator_that_the_user_has_set():
+    env = market(market_v4.parallel_env)
+    env.np_random = own = np.random.RandomState(0)
+    env.reset(seed=5)
+    assert env.np_random is own and own.random() == np.random.RandomState(0).random()
