@@ -42,7 +42,7 @@ class DriftCheck:
     ) -> Callable[..., None]:
         """Return the function to call after each step. It passes its arguments on to `callback`.
 
-        steps   that will be played; None = a whole episode
+        steps   that are watched; None = those of one episode
         """
         watches = [_Watch(batch, *party) for party in _parties_with_ranges(policy, batch.providers)]
         last_step = steps or batch.steps_per_episode
@@ -51,9 +51,10 @@ class DriftCheck:
             if callback:
                 callback(*arguments)
             for watch in watches:
-                watch.record()
-                if watch.steps == last_step:
-                    self._outliers[watch.name] |= watch.outliers()
+                if watch.steps < last_step:
+                    watch.record()
+                    if watch.steps == last_step:
+                        self._outliers[watch.name] |= watch.outliers()
 
         return record
 
@@ -71,7 +72,7 @@ def _parties_with_ranges(policy: "LoadedPolicy", providers: int) -> list[tuple[s
     for provider in range(providers):
         party = policy.of_provider(provider)
         match getattr(party.policy, "card", None):
-            case {"observation": {"ranges": _}} as card:
+            case {"observation": {"ranges": dict()}} as card:
                 parties.setdefault((party.name, id(card)), (party.name, card, []))[2].append(provider)
     return list(parties.values())
 

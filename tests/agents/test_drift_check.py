@@ -2,6 +2,7 @@
 
 import json
 
+import numpy as np
 import pytest
 
 import wwwserve
@@ -10,9 +11,11 @@ from wwwserve.agents.benchmark.entries import Task, enter_policy
 from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.drift_check import warning_once
 from wwwserve.agents.jobs import Job
+from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf.validation import warn_once
 
 POLICY, OF_OTHER_MARKET = "ppo_provider_v4", "ppo_general"
+TRAINING = "agents.networks=2", "agents.decision_interval_s=1"
 
 
 def market(load):
@@ -21,6 +24,10 @@ def market(load):
 
 def counts(caplog):
     return caplog.text.count(f"inputs of {POLICY} stay far outside"), caplog.text.count(f"{OF_OTHER_MARKET}: was trained for")
+
+
+def step(batch):
+    batch.step(within_mask(np.array([4, 1, 4, 2]), batch.masks.reshape(-1, 20) != 0).reshape(*batch.rewards.shape, 4))
 
 
 @pytest.fixture(autouse=True)
@@ -57,3 +64,41 @@ def test_a_loop_over_episodes_warns_once(caplog):
         for actions in wwwserve.play(POLICY, env, seed=seed):
             env.step(actions)
     assert counts(caplog) == (1, 0)
+
+
+@pytest.mark.parametrize(("load", "warnings"), [(2.0, 1), (0.1, 0)])
+def test_a_league_warns_once_of_an_opponent(load, warnings, caplog):
+    from wwwserve.agents.training.algorithms.mappo import MappoAlgorithm
+
+    settings = ["agents=league", f"agents.league.pool=[{POLICY},{OF_OTHER_MARKET}]", *TRAINING]
+    run = wwwserve.configure(wwwserve.RunConfig, [*market(load), *settings])
+    batch = run.training_batch(0, 1)
+    league = MappoAlgorithm(batch, run.agents, 0).league
+    for _ in range(2 * batch.steps_per_episode):
+        league.overrule(None, None, None)  # no network has drawn its opponents
+        step(batch)
+    assert counts(caplog) == (warnings, 1)
+
+
+def test_drawn_markets_warn_once_of_an_opponent(caplog):
+    drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0", f"env_opponents=[{POLICY}]"))
+    run = wwwserve.configure(wwwserve.RunConfig, ["preset=provider_v3", *market(2.0), *TRAINING, *drawn])
+    batch = run.training_batch(0, 1)
+    for _ in range(2 * run.env.steps):
+        step(batch)
+    assert counts(caplog) == (1, 0)
+
+
+class WithNotes(wwwserve.ConstantPolicy):
+    card = "notes"
+
+
+def test_a_card_without_ranges_or_of_another_kind_is_not_checked(caplog):
+    trained = wwwserve.load(POLICY)
+    trained.policy.card["observation"]["ranges"] = None
+    env = wwwserve.market_v4.parallel_env("tiny", overrides={"env.providers.0.demand.schedule": [[45, 2, 2]]})
+    for policy in (trained, WithNotes("mine")):
+        for actions in wwwserve.play(policy, env):
+            env.step(actions)
+        assert not env.agents
+    assert counts(caplog) == (0, 0)

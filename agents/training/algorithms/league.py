@@ -5,6 +5,7 @@ opponents of a network are of one kind. The learner masks their transitions out 
 """
 
 import copy
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -13,6 +14,7 @@ from numpy.typing import NDArray
 from torch import Tensor, nn
 
 from wwwserve import former_names
+from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.settings import LeagueSettings
 from wwwserve.agents.training.nn.levels import sample_action
@@ -39,8 +41,12 @@ class League:
         assert hasattr(market, "set_controller"), "a run refuses a league in mixtures and drawn markets"
         self._set_controller = market.set_controller
         self.named = [load(name) for name in settings.pool]
+        self._drift = DriftCheck()
+        self._watches: list[Callable[[], None]] = []
         for opponent in self.named:
             if isinstance(market, BatchedMarket):
+                opponent.warn_of_other_market(market)
+                self._watches.append(self._drift.watch(market, opponent))
                 opponent.adapt(market.terms)
                 opponent.attach(market)
                 opponent.player.reset(market.scenario.decision_interval_s)
@@ -108,6 +114,9 @@ class League:
         masks    (networks, providers, MASK_SIZE)
         actions  (networks, providers, 3), changed in place
         """
+        for record in self._watches:
+            record()
+        self._drift.warn()
         for member in np.unique(self.playing[self.playing != NOBODY]).tolist():
             rows = ~self.own & torch.from_numpy(self.playing == member)[:, None]
             if member < len(self.named):

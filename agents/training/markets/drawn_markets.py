@@ -6,6 +6,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import unsquash
 from wwwserve.agents.training.config.settings import DrawnMarkets
@@ -67,7 +68,7 @@ def _among_strangers(settings: DrawnMarkets) -> DrawnMarkets:
 class _Episode:
     """Copies of one market that meet the same requests. `learners` are the providers that no opponent controls."""
 
-    def __init__(self, batch: BatchedMarket, settings: DrawnMarkets, random: np.random.Generator) -> None:
+    def __init__(self, batch: BatchedMarket, settings: DrawnMarkets, random: np.random.Generator, drift: DriftCheck) -> None:
         self.batch = batch
         env = batch.scenario
         self.learners = np.arange(batch.providers)  # the rows of offline providers are not learned from
@@ -80,6 +81,7 @@ class _Episode:
             opponent.attach(self.batch)
             self._opponent = opponent.player_in(self.batch)
             self._opponent.reset(env.decision_interval_s)
+            self._record_drift = drift.watch(batch, opponent)
         self.reward = ShapedReward(batch, settings)
 
     def step(self, actions: NDArray[np.int64]) -> NDArray[np.float64]:
@@ -91,6 +93,7 @@ class _Episode:
             levels = levels.reshape(*batch.rewards.shape, -1)
             levels[:, self.learners] = actions
             actions = levels
+            self._record_drift()
         batch.step(actions)
         return self.reward.of_last_step()[:, self.learners]
 
@@ -108,6 +111,7 @@ class DrawnBatch:
         self._given, self._settings = given, settings
         training_days = days(settings.demand, "train", settings.demand_format, "drawn_markets.demand_format")
         self._sampler = MarketSampler(template, training_days, seed)
+        self._drift = DriftCheck()
         self.reset()
 
     def reset(self, seed: int | None = None) -> None:
@@ -138,7 +142,7 @@ class DrawnBatch:
             profiles = {name: sampler.template.profiles[name] for name in env.profile_names}
         seed = int(sampler.random.integers(_SEEDS))
         batch = BatchedMarket(env, terms, profiles, networks=self.copies, copies=self.copies, seed=seed, autoreset=False)
-        return _Episode(batch, settings, sampler.random)
+        return _Episode(batch, settings, sampler.random, self._drift)
 
     def _rows(self, slot: int) -> tuple[slice, slice]:
         return slice(slot * self.copies, (slot + 1) * self.copies), slice(len(self._episodes[slot].learners))
@@ -157,6 +161,7 @@ class DrawnBatch:
             self.truncated[networks] = episode.batch.truncated
             self._observe(slot)
             if episode.batch.truncated[0]:
+                self._drift.warn()
                 self.final_observations[networks] = self.observations[networks]
                 self.observations[networks] = 0.0
                 self._episodes[slot] = self._begin(slot)
