@@ -54,7 +54,7 @@ ENV_FOLDERS = {
 """Modules that stood in envs/wwwserve itself up to 0.9.0."""
 MOVED |= {f"wwwserve.envs.{name}": f"wwwserve.envs.{folder}.{name}" for folder, names in ENV_FOLDERS.items() for name in names}
 MOVED["wwwserve.envs.render_image"] = "wwwserve.envs.render.image"
-SUBFOLDERS = {
+SUBFOLDERS: dict[str, dict[str, tuple[str, ...]]] = {
     "wwwserve.agents.training": {
         "algorithms": ("advantages", "imitation", "independent", "league", "learners", "loop", "mappo", "ppo", "quote_search"),
         "config": ("derived_defaults", "run_config", "run_settings", "settings"),

@@ -71,8 +71,9 @@ def _parties_with_ranges(policy: "LoadedPolicy", providers: int) -> list[tuple[s
     parties: dict[tuple[str, int], tuple[str, dict[str, Any], list[int]]] = {}
     for provider in range(providers):
         party = policy.of_provider(provider)
-        match getattr(party.policy, "card", None):
-            case {"observation": {"ranges": dict()}} as card:
+        card: Any = getattr(party.policy, "card", None)
+        match card:
+            case {"observation": {"ranges": dict()}}:
                 parties.setdefault((party.name, id(card)), (party.name, card, []))[2].append(provider)
     return list(parties.values())
 

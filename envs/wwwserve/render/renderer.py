@@ -64,7 +64,7 @@ class Renderer:
         """A user's subclass with its own `render` decides by itself what is shown, and when."""
         if self.mode != "human":
             return
-        ours = next(kind for kind in type(env).__mro__ if kind.__module__.startswith("wwwserve.envs."))
+        ours: Any = next(kind for kind in type(env).__mro__ if kind.__module__.startswith("wwwserve.envs."))
         if type(env).render is ours.render:
             self.render()
 
