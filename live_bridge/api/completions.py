@@ -358,7 +358,8 @@ class CompletionsHandler:
             event.is_missed = True
         elif not event.is_missed and event.latency_s <= self._runner.config.slo_s[job.facts.tier]:
             event.is_excused = True
-            event.done_tokens = self.sizer.tokens_so_far(job) if job.is_executing else None
+            if job.is_executing:
+                event.done_tokens = self.sizer.tokens_so_far(job)
 
     def _end(self, outcome: RequestOutcome) -> RequestRecord:
         """Report a request that has ended, in whatever way; return its entry in /requests."""

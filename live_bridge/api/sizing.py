@@ -97,9 +97,9 @@ class RequestSizer:
             for engines in sorted({tuple(job.engines) for job, size in running if size.is_unknown and not job.only_at}):
                 self._runner.dispatch(DemandUnknown(engines, 1.5 * SURVEY_S))
 
-    def tokens_so_far(self, job: InFlightRequest) -> int | None:
-        """Estimate the tokens of an answer that has been stopped, over all its choices."""
-        return math.ceil(self._progress(job, job.size) * job.facts.choices) if job.size else None
+    def tokens_so_far(self, job: InFlightRequest) -> int:
+        """Estimate the tokens of an answer that has been stopped, over all its choices; -1 = unknown."""
+        return math.ceil(self._progress(job, job.size) * job.facts.choices) if job.size else -1
 
     def streamed_tokens(self, job: InFlightRequest) -> int:
         """Return the tokens of a stream. Without the engine's count, it gets the benefit of the event that was due next."""

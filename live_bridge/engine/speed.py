@@ -90,9 +90,9 @@ def as_rows(served: Sequence[Served | Measured] | Floats) -> Floats:
     if isinstance(served, np.ndarray):
         values = np.pad(served, ((0, 0), (0, len(Measured._fields) - served.shape[1])))
     else:
-        values = np.fromiter(
-            chain.from_iterable(one if isinstance(one, Measured) else Measured(*one) for one in served), np.float64
-        )
+        if Served in map(type, served):
+            served = [Measured(*one) for one in served]
+        values = np.fromiter(chain.from_iterable(served), np.float64)
     rows = values.reshape(-1, len(Measured._fields))
     rows[:, CACHED] = np.minimum(rows[:, CACHED], rows[:, PROMPT])
     return rows[np.argsort(rows[:, 0], kind="stable")]

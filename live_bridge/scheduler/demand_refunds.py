@@ -45,11 +45,11 @@ class SampleWeights:
     def add(self, weight: float) -> float:
         """Note a sample that has just got this weight; return its mark."""
         self.log_total -= math.log1p(-_MAX_WEIGHT * weight)
-        self.log_peak = max(self.log_peak, self.log_total)
         return self.log_total + math.log(weight)
 
     def remove(self, mark: float) -> float:
         """Return the weight that a sample has now, and share it out among the others; 0 if it must stay."""
+        self.log_peak = max(self.log_peak, self.log_total)  # only removals lower the total
         weight = min(math.exp(min(mark - self.log_total, 0.0)), _MAX_WEIGHT)
         if weight < _ONLY_SAMPLE:
             log_rest = self.log_total + math.log1p(-weight)
@@ -208,7 +208,10 @@ class DemandRefunds:
 
     def close(self, request: str, done_tokens: int | None, max_tokens: int, *, is_void: bool) -> None:
         """End a request. A void one leaves the demand; one with `done_tokens` returns the rest of its forecast, to `max_tokens`."""
-        for charge in self._charges.pop(request, ()):
+        charges = self._charges.pop(request, ())
+        if done_tokens is None and not is_void:
+            return
+        for charge in charges:
             account = charge.account
             if is_void:
                 account.remove(charge)

@@ -240,7 +240,7 @@ class RequestFinished:
     is_outage: bool = False  # as in ExecutorFailed
     is_excused: bool = False  # it is at fault itself, or its client has left in time: it is neither attained nor missed
     is_void: bool = False  # it was refused without any work, so it is no demand
-    done_tokens: int | None = None  # of an answer that was stopped, of which no more is demand; None = its forecast stands
+    done_tokens: int = -1  # of a stopped answer, of which no more is demand; -1 = its forecast stands (a null would slow the log)
 
 
 @dataclass(slots=True)

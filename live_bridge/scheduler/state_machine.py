@@ -371,7 +371,7 @@ class Scheduler:
         engines = self.requests.uncounted.pop(event.request, None)
         if engines is not None and not event.is_void:
             self.market_router.count_demand(r, engines)
-        done_tokens = event.done_tokens
+        done_tokens = event.done_tokens if event.done_tokens >= 0 else None
         if done_tokens is not None:
             record, engine = self.world.request[r], self.placement.engine_of(r)
             is_waiting = record.state == RUNNING and not event.tokens and (engine.node.queued or engine.load.record.waiting)

@@ -214,7 +214,7 @@ async def ask(origin, executor, path, stream, name, model="m"):
 
 
 def demand_of(event):
-    return NO_DEMAND if event.is_void else FORECAST if event.done_tokens is None else WORK_DONE
+    return NO_DEMAND if event.is_void else FORECAST if event.done_tokens < 0 else WORK_DONE
 
 
 async def check_row(origin, executor, name, path, stream, spans, caplog):
