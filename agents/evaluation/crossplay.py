@@ -24,6 +24,7 @@ from wwwserve.agents.evaluation.output_files import check_output_folder
 from wwwserve.agents.evaluation.results import Array, quote_note, rounded, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
+from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf.command_line import parser
@@ -90,6 +91,7 @@ def play(settings: Settings) -> dict[tuple[str, str], Array]:
     return rewards
 
 
+@each_warning_once()
 def main(arguments: Sequence[str]) -> int:
     given = parser("wwwserve crossplay", ABOUT, EXAMPLES, "crossplay").parse_args(arguments)
     settings = configure_for_policies(Settings, given.overrides, "crossplay")

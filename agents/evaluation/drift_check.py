@@ -16,6 +16,7 @@ import numpy as np
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.jobs import Job
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
+from wwwserve.agents.policies.policy_warnings import LOGGER
 from wwwserve.conf.validation import warn_once
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ _MIN_SHARE = 0.2
 """Share of a provider's time, over the episodes of a batch, in which its node would warn."""
 _MIN_EPISODE_S = 1800.0
 """Time runs faster for shorter episodes, which would end before a node warns."""
-_LOGGER = logging.getLogger("wwwserve.conf")
+_SETTINGS_LOGGER = logging.getLogger("wwwserve.conf")
 """That of `warn_once`."""
 
 
@@ -63,7 +64,7 @@ class DriftCheck:
         for policy, outliers in self._outliers.items():
             if outliers and policy not in self._warned:
                 self._warned.add(policy)
-                _LOGGER.warning("warning: %s", drift_warning(policy, outliers), extra={"policy": policy})
+                LOGGER.warning("warning: %s", drift_warning(policy, outliers), extra={"policy": policy})
 
 
 def _parties_with_ranges(policy: "LoadedPolicy", providers: int) -> list[tuple[str, dict[str, Any], list[int]]]:
@@ -109,26 +110,28 @@ def warning_once(jobs: Iterable[Job]) -> Iterator[list[Job]]:
         try:
             yield [replace(job, work=partial(_hold_warnings, job.work, file)) for file, job in held.items()]
         finally:
-            warnings: dict[str, str] = {}
+            warnings: dict[str, tuple[str, str]] = {}
             for file in filter(Path.exists, held):
-                for subject, text in json.loads(file.read_bytes()).items():
-                    warnings.setdefault(subject, text)
-            for text in warnings.values():
-                warn_once(text)
+                for subject, warning in json.loads(file.read_bytes()).items():
+                    warnings.setdefault(subject, warning)
+            for logger, text in warnings.values():
+                (LOGGER.warning if logger == LOGGER.name else warn_once)(text)
 
 
 def _hold_warnings(work: Callable[[Path], None], file: Path, path: Path) -> None:
     """Do a job, and write its warnings to `file` by subject: a policy's outliers differ from job to job."""
-    warnings: dict[str, str] = {}
+    warnings: dict[str, tuple[str, str]] = {}
 
     def hold(record: logging.LogRecord) -> bool:
-        warnings[getattr(record, "policy", record.getMessage())] = record.getMessage()
+        warnings[getattr(record, "policy", record.getMessage())] = record.name, record.getMessage()
         return False
 
-    _LOGGER.addFilter(hold)
+    for logger in LOGGER, _SETTINGS_LOGGER:
+        logger.addFilter(hold)
     try:
         work(path)
     finally:
-        _LOGGER.removeFilter(hold)
+        for logger in LOGGER, _SETTINGS_LOGGER:
+            logger.removeFilter(hold)
         if warnings:
             write_whole(file, json.dumps(warnings).encode())

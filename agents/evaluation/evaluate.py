@@ -32,6 +32,7 @@ from wwwserve.agents.evaluation.episodes import (
 )
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, marl_eval, merge, show, to_json
+from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
@@ -147,6 +148,7 @@ def record_gif(simulation: Simulation, policy: "LoadedPolicy", seed: int, path: 
     write_whole(path, written.getvalue())
 
 
+@each_warning_once()
 def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
     if "--suite" in arguments:

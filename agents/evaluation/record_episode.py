@@ -22,6 +22,7 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.output_files import check_output_file
 from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import market_of, parser, read_settings
@@ -431,6 +432,7 @@ def read_pace(file: str, shape: tuple[int, int]) -> NDArray[np.float64]:
     return pace
 
 
+@each_warning_once()
 def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
     from wwwserve.agents.policies import policy

@@ -14,6 +14,7 @@ from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RuleP
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
 from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, warn_without_market
+from wwwserve.agents.policies.policy_warnings import LOGGER
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
 from wwwserve.agents.policies.supervisor import Supervisor
@@ -152,13 +153,13 @@ class LoadedPolicy:
             market.supervisor = Supervisor(market, [self.of_provider(provider).policy for provider in range(market.providers)])
 
     def warn_of_other_market(self, market: "BatchedMarket") -> None:
-        """Warn once of each trained policy whose task or kind of market was another."""
+        """Warn of each trained policy whose task or kind of market was another."""
         for party in self._parties():
             if isinstance(card := getattr(party, "card", None), Mapping):  # a user's class may mean something else by it
                 task = task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)
                 terms = market_difference(card, market.terms) if hasattr(market, "terms") else None
                 for difference in filter(None, (task, terms)):
-                    warn_once(f"{getattr(party, 'name', self.name)}: {difference}")
+                    LOGGER.warning("%s: %s", getattr(party, "name", self.name), difference)
 
     def of_provider(self, provider: int) -> "LoadedPolicy":
         """Return the part of a mix or a lineup that controls one provider."""

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.config.derived_defaults import with_dropped_search, with_yielded_defaults
 from wwwserve.agents.training.config.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
@@ -117,6 +118,7 @@ def _refuse_other_run(run: RunConfig, inputs: Inputs, folder: Path) -> None:
     inputs.refuse_changes(folder, way_out)
 
 
+@each_warning_once()
 def train_in(
     run: RunConfig,
     folder: Path,

@@ -12,7 +12,6 @@ from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.drift_check import warning_once
 from wwwserve.agents.jobs import Job
 from wwwserve.agents.policies.rules import within_mask
-from wwwserve.conf.validation import warn_once
 
 POLICY, OF_OTHER_MARKET = "ppo_provider_v4", "ppo_general"
 TRAINING = "agents.networks=2", "agents.decision_interval_s=1"
@@ -22,8 +21,9 @@ def market(load):
     return ["env=tiny", "market=open", f"env.providers.0.demand.schedule=[[45,{load},{load}]]"]
 
 
-def counts(caplog):
-    return caplog.text.count(f"inputs of {POLICY} stay far outside"), caplog.text.count(f"{OF_OTHER_MARKET}: was trained for")
+def counts(capsys):
+    text = capsys.readouterr().err
+    return text.count("stay far outside"), text.count(f"{OF_OTHER_MARKET}: was trained for")
 
 
 def step(batch):
@@ -31,43 +31,41 @@ def step(batch):
 
 
 @pytest.fixture(autouse=True)
-def _forget_earlier_warnings(tmp_path, monkeypatch):
-    warn_once.cache_clear()
+def _in_folder_without_plots(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("wwwserve.agents.evaluation.plots.draw", lambda *_: None)
 
 
 @pytest.mark.parametrize(("load", "warnings"), [(2.0, 1), (0.1, 0)])
 @pytest.mark.parametrize("command", ["evaluate seeds=2", "crossplay seeds=2", "record replays=2"])
-def test_a_command_warns_once(command, load, warnings, caplog):
+def test_a_command_warns_once(command, load, warnings, capsys):
     assert cli.main([*command.split(), *market(load), f"policies=[{POLICY},{OF_OTHER_MARKET}]"]) == 0
-    assert counts(caplog) == (warnings, 1)
+    assert counts(capsys) == (warnings, 1)
 
 
-def test_the_jobs_of_benchmarks_and_suites_warn_once_together(tmp_path, caplog):
+def test_the_jobs_of_benchmarks_and_suites_warn_once_together(tmp_path, capsys):
     task = Task("?", market(2.0), 2, others=OF_OTHER_MARKET)
     experiment = suite.Experiment("?", market(3.0), 2, entrants={"renamed": suite.Entrant(POLICY)})
     entry = Job("entry", tmp_path / "entry.json", lambda path: enter_policy(POLICY, task, {}, path))
     with warning_once([entry, *suite.plan("mine", "load", experiment, tmp_path).values()]) as jobs:
         for job in jobs:
             job.work(job.path)
-            warn_once.cache_clear()  # as in another process
-        assert counts(caplog) == (0, 0)
-    assert counts(caplog) == (1, 1) and caplog.text.count("stay far outside") == 1
+        assert counts(capsys) == (0, 0)
+    assert counts(capsys) == (1, 1)
     assert len(json.loads(entry.path.read_text())["welfare"]) == 2
 
 
-def test_a_loop_over_episodes_warns_once(caplog):
+def test_a_loop_over_episodes_warns_once(capsys):
     overrides = {"env.name": "overloaded", "env.providers.0.demand.schedule": [[45, 2, 2]]}
     env = wwwserve.market_v4.parallel_env("tiny", overrides=overrides)
     for seed in range(2):
         for actions in wwwserve.play(POLICY, env, seed=seed):
             env.step(actions)
-    assert counts(caplog) == (1, 0)
+    assert counts(capsys) == (1, 0)
 
 
 @pytest.mark.parametrize(("load", "warnings"), [(2.0, 1), (0.1, 0)])
-def test_a_league_warns_once_of_an_opponent(load, warnings, caplog):
+def test_a_league_warns_once_of_an_opponent(load, warnings, capsys):
     from wwwserve.agents.training.algorithms.mappo import MappoAlgorithm
 
     settings = ["agents=league", f"agents.league.pool=[{POLICY},{OF_OTHER_MARKET}]", *TRAINING]
@@ -77,23 +75,23 @@ def test_a_league_warns_once_of_an_opponent(load, warnings, caplog):
     for _ in range(2 * batch.steps_per_episode):
         league.overrule(None, None, None)  # no network has drawn its opponents
         step(batch)
-    assert counts(caplog) == (warnings, 1)
+    assert counts(capsys) == (warnings, 1)
 
 
-def test_drawn_markets_warn_once_of_an_opponent(caplog):
+def test_drawn_markets_warn_once_of_an_opponent(capsys):
     drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0", f"env_opponents=[{POLICY}]"))
     run = wwwserve.configure(wwwserve.RunConfig, ["preset=provider_v3", *market(2.0), *TRAINING, *drawn])
     batch = run.training_batch(0, 1)
     for _ in range(2 * run.env.steps):
         step(batch)
-    assert counts(caplog) == (1, 0)
+    assert counts(capsys) == (1, 0)
 
 
 class WithNotes(wwwserve.ConstantPolicy):
     card = "notes"
 
 
-def test_a_card_without_ranges_or_of_another_kind_is_not_checked(caplog):
+def test_a_card_without_ranges_or_of_another_kind_is_not_checked(capsys):
     trained = wwwserve.load(POLICY)
     trained.policy.card["observation"]["ranges"] = None
     env = wwwserve.market_v4.parallel_env("tiny", overrides={"env.providers.0.demand.schedule": [[45, 2, 2]]})
@@ -101,4 +99,4 @@ def test_a_card_without_ranges_or_of_another_kind_is_not_checked(caplog):
         for actions in wwwserve.play(policy, env):
             env.step(actions)
         assert not env.agents
-    assert counts(caplog) == (0, 0)
+    assert counts(capsys) == (0, 0)

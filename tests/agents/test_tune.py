@@ -149,7 +149,7 @@ def test_the_shipped_space_fits_the_learners_that_it_is_made_for() -> None:
 
 @pytest.mark.long
 def test_a_search_refuses_to_continue_with_a_changed_log(monkeypatch, tmp_path, capsys):
-    def store_settings(run, folder, watch):
+    def store_settings(run, folder, watch, variant):
         folder.mkdir(exist_ok=True)
         (folder / "config.yaml").write_text(yaml.safe_dump(asdict(run)))
         return SimpleNamespace(score=0.0)
