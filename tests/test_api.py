@@ -89,11 +89,13 @@ def sources(root: Path) -> Sources:
 def snapshot(commit: str) -> Sources:
     """Give the modules that have moved their names of today; test_former_names.py imports them by the former ones."""
     text = lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()).decode()
-    text = re.sub(r"wwwserve\.envs\.\w+", lambda name: MOVED.get(name[0], name[0]), text)
+    text = re.sub(
+        r"(wwwserve\.envs|wwwserve\.agents\.training|live_bridge\.tools)\.\w+", lambda name: MOVED.get(name[0], name[0]), text
+    )
     paths = {f"{old.replace('.', '/')}.py": f"{new.replace('.', '/')}.py" for old, new in MOVED.items()}
     paths["wwwserve/envs/render.py"] = "wwwserve/envs/render/__init__.py"
-    packages = {f"wwwserve/envs/{name}/__init__.py": "" for name in ("sim", "demand")}
-    return packages | {paths.get(name, name): source for name, source in json.loads(text).items()}
+    files = {paths.get(name, name): source for name, source in json.loads(text).items()}
+    return {f"{name.rpartition('/')[0]}/__init__.py": "" for name in files} | files
 
 
 def sources_of_0_1_0(root: Path) -> Sources:

@@ -39,7 +39,14 @@ from wwwserve.agents.training.stored.resume import (
     run_folder_of,
     stored_command,
 )
-from wwwserve.agents.training.stored.run_state import RunState, auto_folder, back_up_checkpoints, checkpoint_files, locked
+from wwwserve.agents.training.stored.run_state import (
+    RunState,
+    auto_folder,
+    back_up_checkpoints,
+    checkpoint_files,
+    locked,
+    read_variant,
+)
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import as_stored_in
@@ -56,15 +63,12 @@ def train(
     folder: Path | None = None,
     watch: Callable[[Mapping[str, float], int], None] | None = None,
     command: str | None = None,
-    *,
-    variant: str | None = None,
 ) -> Result:
     """Do one run: train where there is something to learn, export, evaluate beside every baseline, log.
 
     folder   of the run, for checkpoint, metrics, curves and report; None: runs/NAME/TIME, or runs/auto/DIGEST for resume=auto
     watch    called with the metrics and agent-steps of each log entry; an exception ends the run
     command  that does this run again, for the policy's card
-    variant  appended to the run's name in W&B, to tell it from the others of a sweep
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
     check_fits(run)
@@ -78,7 +82,7 @@ def train(
     if run.resume == AUTO and StoredRun(folder).unstamped_release == "0.13.0":
         run = with_dropped_search(run, StoredRun(folder).settings)
     with locked(folder):
-        return train_in(run, folder, watch, command, {}, variant)
+        return train_in(run, folder, watch, command, {}, read_variant(folder))
 
 
 def _auto_folder(run: RunConfig) -> Path:

@@ -27,6 +27,7 @@ from wwwserve.agents.training.stored.former_defaults import (
 )
 from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.stored.resume import changed_settings, resume_path, with_stored_settings
+from wwwserve.agents.training.stored.run_state import write_variant
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
@@ -257,9 +258,9 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
             run = replace(run, agents=replace(run.agents, eval_split="train"))
         trial_folder = folder / f"trial_{trial.number:03}"
         trial_folder.mkdir(exist_ok=True)
-        variant = f"{trial_folder.name}_{study.study_name.rpartition('.')[2]}"  # with the digest of the search
+        write_variant(trial_folder, f"{trial_folder.name}_{study.study_name.rpartition('.')[2]}")  # with the digest of the search
         with (trial_folder / "output.txt").open("w", encoding="utf-8") as text, redirect_stdout(text):
-            return train(run, trial_folder, _pruner(trial, run.agents.steps), variant=variant).score  # type: ignore[union-attr]
+            return train(run, trial_folder, _pruner(trial, run.agents.steps)).score  # type: ignore[union-attr]
 
     study = optuna.create_study(
         study_name=folder.resolve().name,

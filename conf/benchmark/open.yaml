@@ -4,7 +4,7 @@ report: elastic
 seeds: 5
 learners:
   ppo: [agents=ppo, quote_search.share=0]
-policies: [ppo_router, ppo_provider, ppo_provider_v4, pricing_autoscaler, tuned_pricing_rule, pricing_rule, always_on, hpa, least_requests, paper, random, "constant:4-1-4"]  # the last is the best at the flat price
+policies: [ppo_provider, ppo_provider_v4, pricing_autoscaler, tuned_pricing_rule, pricing_rule, always_on, hpa, least_requests, paper, random, "constant:4-1-4"]  # the last is the best at the flat price
 tasks:
   default:
     question: Which GPUs should run, and at what price, while demand rises and falls?

@@ -13,6 +13,7 @@ import yaml
 
 from wwwserve.agents.training import tune
 from wwwserve.agents.training.run import RunConfig
+from wwwserve.agents.training.stored.run_state import read_variant
 from wwwserve.conf.compose import configure
 
 pytest.importorskip("optuna")
@@ -27,11 +28,11 @@ class FakeRuns:
         self.variants: list[str] = []
         self._stop_at = stop_at
 
-    def __call__(self, run: RunConfig, folder: Path, watch: Callable[[Mapping[str, float], int], None], variant: str) -> Any:
+    def __call__(self, run: RunConfig, folder: Path, watch: Callable[[Mapping[str, float], int], None]) -> Any:
         if len(self.asked) == self._stop_at:
             raise KeyboardInterrupt
         self.asked.append(run)
-        self.variants.append(variant)
+        self.variants.append(read_variant(folder))
         for tick in range(1, tune.TICKS + 1):  # each run worse than all before
             watch({"train/reward_mean": -float(len(self.asked))}, tick * run.agents.steps // tune.TICKS)  # type: ignore[union-attr]
         return SimpleNamespace(score=1 - abs(run.agents.gamma - 0.95))  # type: ignore[union-attr]
@@ -149,7 +150,7 @@ def test_the_shipped_space_fits_the_learners_that_it_is_made_for() -> None:
 
 @pytest.mark.long
 def test_a_search_refuses_to_continue_with_a_changed_log(monkeypatch, tmp_path, capsys):
-    def store_settings(run, folder, watch, variant):
+    def store_settings(run, folder, watch):
         folder.mkdir(exist_ok=True)
         (folder / "config.yaml").write_text(yaml.safe_dump(asdict(run)))
         return SimpleNamespace(score=0.0)

@@ -28,6 +28,18 @@ SEE_CONFIG = "  # with the config below"
 """Ends the command of a run from Python, which names only its main settings."""
 
 
+def read_variant(folder: Path) -> str | None:
+    file = folder / _VARIANT_FILE
+    return file.read_text("utf-8") if file.exists() else None
+
+
+def write_variant(folder: Path, variant: str | None) -> None:
+    if variant:
+        write_whole(folder / _VARIANT_FILE, variant.encode())
+    else:
+        (folder / _VARIANT_FILE).unlink(missing_ok=True)
+
+
 @dataclass
 class RunState:
     legs: list[tuple[int, str]] = field(default_factory=list)  # the agent-steps and the command of each start
@@ -37,15 +49,11 @@ class RunState:
 
     @classmethod
     def read(cls, folder: Path) -> Self:
-        state, file = StoredRun(folder).state(cls), folder / _VARIANT_FILE
-        return replace(state, variant=file.read_text("utf-8")) if file.exists() else state
+        return replace(StoredRun(folder).state(cls), variant=read_variant(folder))
 
     def write(self, folder: Path) -> None:
         values = asdict(self)
-        if variant := values.pop("variant"):
-            write_whole(folder / _VARIANT_FILE, variant.encode())
-        else:
-            (folder / _VARIANT_FILE).unlink(missing_ok=True)
+        write_variant(folder, values.pop("variant"))
         write_whole(folder / STATE_FILE, json.dumps(values).encode())
 
     def reproduce_command(self, name: str) -> str:
