@@ -25,6 +25,7 @@ env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="tiny")
 env.reset(seed=1)
 while env.agents:
     env.step({{agent: env.action_space(agent).sample() for agent in env.agents}})
+import live_bridge.tools.scenario, wwwserve.agents.training.settings  # former paths
 import hydra, wwwserve.conf
 with hydra.initialize_config_dir(str(wwwserve.conf.FOLDER), version_base="1.3"):
     assert hydra.compose("evaluate", ["env=paper-1"]).env.name == "paper-1"  # from a subfolder
@@ -79,8 +80,10 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
     policies = "policies=[mine/own,ppo_provider]"
     run(tmp_path, programs / "wwwserve", "evaluate", policies, "env=paper-1", "seeds=2", "output=found")  # from a subfolder
     assert json.loads((tmp_path / "found" / "evaluation.json").read_text())
-    node = [str(programs / "live_bridge"), "serve", "--engine", "fake", "--policy", "mine/own", "market=open", "time_scale=20"]
+    node = [str(programs / "live_bridge"), "serve", "--engine", "fake", "--policy", "mine/own", "--as-trained", "time_scale=20"]
     with serve(*node, folder=tmp_path) as url:
+        with urlopen(f"{url}/status") as reply:
+            assert json.load(reply)["handover"]["to"] == "ppo_provider_v4"
         with urlopen(f"{url}/v1/models") as reply:
             model = json.load(reply)["data"][0]["id"]
         content = json.dumps({"model": model, "messages": [{"role": "user", "content": "Hello"}], "max_tokens": 3}).encode()

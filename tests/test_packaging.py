@@ -88,6 +88,7 @@ for name in sys.argv[2].split():
 from live_bridge import cli
 for job in cli.JOBS.values():
     import_module(job.module)
+assert import_module("live_bridge.tools.scenario") is import_module("live_bridge.tools.traffic.scenario")  # a former path
 from wwwserve.agents.evaluation import record_episode
 from wwwserve.agents.policies.policy import load
 load("ppo_wwwserve")
