@@ -61,7 +61,7 @@ def verdict() -> str:
         CENTRAL_RULE: "best central autoscaler",
     } | OTHER_RULES
     trained = {ROUTER: ROUTER, "ppo": TRAINED}
-    on_nodes = {ROUTER: _lead_on_nodes("live/leads-schedulers")}
+    on_nodes = {ROUTER: _lead_on_nodes("live/leads-schedulers"), "ppo": _lead_on_nodes("live/leads-as-trained")}
     rows = []
     for name, label in labels.items():
         own = metrics_of(free, name, "learned" if name in trained else "formula")

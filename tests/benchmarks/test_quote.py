@@ -16,11 +16,20 @@ def test_learned_policies_beat_the_central_rule_only_with_their_quotes():
     assert lead(scores, ROUTER, "rule").low > 0
 
 
-def test_the_router_keeps_its_lead_on_the_schedulers():
-    episodes = kept("live/leads-schedulers")["episodes"]
-    assert [run["policy"] for run in episodes[0]["runs"]] == [ROUTER, NODE_RULE]
-    live, simulated = (
+def leads_on_schedulers_and_simulated(name, policy):
+    episodes = kept(name)["episodes"]
+    assert [run["policy"] for run in episodes[0]["runs"]] == [policy, NODE_RULE]
+    return (
         np.array([one["runs"][0][world]["welfare"] - one["runs"][1][world]["welfare"] for one in episodes])
         for world in ("nodes", "simulator")
     )
+
+
+def test_the_router_keeps_its_lead_on_the_schedulers():
+    live, simulated = leads_on_schedulers_and_simulated("live/leads-schedulers", ROUTER)
     assert live.mean() > max(margin_of_error(live), 0.8 * simulated.mean())
+
+
+def test_the_default_training_leads_on_the_schedulers_as_simulated():
+    live, simulated = leads_on_schedulers_and_simulated("live/leads-as-trained", "ppo_wwwserve")
+    assert abs((live - simulated).mean()) < margin_of_error(live - simulated)
