@@ -1,18 +1,16 @@
-"""Skips by platform, the examples that Hypothesis tries, and less time in the garbage collector and in Hydra."""
+"""Skips by platform, the examples that Hypothesis tries, and less time in the garbage collector."""
 
 import gc
-import io
 import os
-import pickle
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import settings
-from omegaconf import OmegaConf
+
+pytest_plugins = ["tests.shortcuts"]
 
 # no deadline: the first call of a rule compiles it; the same examples each time: `--hypothesis-profile explore` looks for others
 settings.register_profile("same", deadline=None, max_examples=25, derandomize=True)
@@ -48,22 +46,3 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def pytest_collection_finish() -> None:
     gc.freeze()  # else each full collection walks through torch, numba and all tests
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _parse_each_config_once() -> Iterator[None]:
-    """Hydra parses its files again for each composition, which is a quarter of the time."""
-    load, parsed = OmegaConf.load, dict[str, bytes]()
-
-    def load_once(file: Any) -> Any:
-        if not isinstance(file, io.TextIOBase):
-            return load(file)
-        text = file.read()
-        if text not in parsed:
-            file.seek(0)
-            parsed[text] = pickle.dumps(load(file))
-        return pickle.loads(parsed[text])
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(OmegaConf, "load", staticmethod(load_once))
-        yield

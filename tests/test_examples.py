@@ -27,6 +27,7 @@ def test_the_first_episode_prints_what_the_readme_shows_without_compiling_or_war
 
 
 @pytest.mark.e2e
+@pytest.mark.usefixtures("without_figures")
 def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
     pytest.importorskip("supersuit", reason="needs `pip install supersuit`, and a C compiler for that")
     [tutorial] = [example for example in LONG if "import supersuit" in example.text]
@@ -36,6 +37,8 @@ def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: 
 
 
 @pytest.mark.e2e
+@pytest.mark.xdist_group("training")
+@pytest.mark.usefixtures("without_figures", "one_table_of_operators")
 def test_the_ppo_in_one_file_learns_and_what_it_learns_is_evaluated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     words = ["env=tiny", "policies=[examples.cleanrl_ppo:Learned,random]", "seeds=2", "output=evaluation"]

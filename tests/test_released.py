@@ -20,7 +20,7 @@ from contextlib import AbstractContextManager, ExitStack, redirect_stdout, suppr
 from itertools import permutations
 from operator import attrgetter
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import patch
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -40,6 +40,7 @@ from wwwserve import RunConfig, configure, load, scenario, train
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.policies.registry import total_steps
+from wwwserve.agents.training.cli import main as train_command
 from wwwserve.agents.training.cli import resumed
 from wwwserve.conf import flatten, read_yaml
 from wwwserve.envs.demand import traces
@@ -71,6 +72,11 @@ def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
 
 def data_of(version: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("release", [version], indirect=True)
+
+
+def trains(test):
+    """Run the test in the one process that loads the exporter."""
+    return pytest.mark.xdist_group("training")(pytest.mark.usefixtures("quick_training")(test))
 
 
 def each_of(kind: str) -> pytest.MarkDecorator:
@@ -171,9 +177,8 @@ def test_a_policy_has_the_same_quote_weights(release: Path, case: str, expected:
 
 
 @each_of("runs")
-def test_a_stored_run_continues(release: Path, case: str, expected: dict, monkeypatch: pytest.MonkeyPatch) -> None:
-    for plot in "evaluation.report.figure.draw_report", "training.learning.draw_curves":  # they take a quarter of the time
-        monkeypatch.setattr(f"wwwserve.agents.{plot}", Mock())
+@trains
+def test_a_stored_run_continues(release: Path, case: str, expected: dict) -> None:
     run = configure(RunConfig, resumed([f"resume={case}", f"agents.steps={expected['steps']}"]))
     assert run.env.name == read_yaml(Path(case.partition("/")[0], "config.yaml"))["env"]["name"]
     for key, value in expected.get("settings", {}).items():
@@ -185,6 +190,7 @@ def test_a_stored_run_continues(release: Path, case: str, expected: dict, monkey
 
 
 @each_of("evaluations")
+@pytest.mark.usefixtures("without_figures")
 def test_policies_play_and_keep_their_scores(release: Path, case: str, expected: list[dict]) -> None:
     assert evaluate.main([*case.split(), "seeds=2", "output=found"]) == 0
     policies = list(json.loads(Path("found/evaluation.json").read_text())["policies"].values())
@@ -221,6 +227,7 @@ def test_a_node_starts_on_its_data_and_keeps_every_credit(release: Path) -> None
 
 
 @data_of("0.1.0")
+@trains
 def test_a_run_is_resumed_where_it_stopped(release: Path) -> None:
     run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
     assert (run.agents.copies, run.agents.whiten, run.agents.epochs, run.market.most_losses) == (1, False, 6, 0), "as it was"
@@ -432,6 +439,7 @@ def assert_all_pairs_trade(**urls):
 
 @data_of("0.10.0")
 @pytest.mark.parametrize(("source", "step"), [("lengths_run", 768), ("lengths_run/replaced/2027-01-01_05-17-35", 384)])
+@trains
 def test_a_run_continues_without_its_scenario_file_log_and_warm_start(release, source, step):
     run = configure(RunConfig, resumed([f"resume={source}", "agents.steps=960"]))
     assert run.env.workloads == scenario("lengths_run/kept/card.yaml").workloads
@@ -540,11 +548,14 @@ def test_a_node_whose_network_is_gone_starts_alone_at_its_own_rate(release):
 
 
 def run_training(args):
-    subprocess.run([sys.executable, "-m", "wwwserve", "train", *shlex.split(args), "tracking=none", "eval_seeds=2"], check=True)
+    with patch.object(sys, "argv", ["train.py"]):
+        train_command([*shlex.split(args), "tracking=none", "eval_seeds=2"])
 
 
 @data_of("0.11.0")
-def test_resume_auto_continues_a_stopped_run_and_finds_the_runs_of_a_sweep(release):
+@trains
+def test_resume_auto_continues_a_stopped_run_and_finds_the_runs_of_a_sweep(release, monkeypatch):
+    monkeypatch.syspath_prepend(release)  # for its reward function
     before = sorted(Path("runs/auto").glob("**/metrics.csv"))
     agents = "agents.networks=4 agents.minibatch=64 agents.hidden=[16] agents.steps=3840"
     run_training(f"resume=auto env=job.yaml name=kept curve_seeds=0 {agents}")
@@ -565,6 +576,7 @@ def test_members_start_without_the_keeper_and_each_voucher_is_paid_once(release)
 
 @data_of("0.12.0")
 @pytest.mark.slow
+@trains
 def test_resume_auto_continues_a_quote_search_and_logs_each_generation_once(release):
     metrics = Path("runs/auto/821caece606f/metrics.csv")
     before = list(csv.DictReader(metrics.read_text().splitlines()))
@@ -605,6 +617,7 @@ STOPPED_COMMAND = (
 
 @data_of("0.13.0")
 @pytest.mark.slow
+@trains
 def test_resume_auto_continues_a_run_on_overlapping_exports_and_counts_all_stages(release):
     before = list(csv.DictReader((STOPPED_RUN / "metrics.csv").read_text().splitlines()))
     assert before[-1]["agent_steps"] == "2688"
@@ -621,7 +634,7 @@ def test_resume_auto_refuses_a_run_that_has_read_other_demand(release, capfd):
     inputs = STOPPED_RUN / ".inputs.json"
     inputs.write_text(inputs.read_text().replace("14dfaa1815f04ff6673a", "0" * 20))
     before = (STOPPED_RUN / "checkpoint.pt").read_bytes()
-    with pytest.raises(subprocess.CalledProcessError):
+    with pytest.raises(SystemExit):
         run_training(STOPPED_COMMAND)
     assert "env.providers.1.demand.trace" in capfd.readouterr().err
     assert (STOPPED_RUN / "checkpoint.pt").read_bytes() == before

@@ -184,6 +184,7 @@ def run(folder: Path, *words: str) -> program.Result:
     ("word", "metric", "sign"),
     [("market=elastic", "welfare", 1), ("market=quotes", "slo_attainment", 1), ("sweep_metric=gpu_cost", "gpu_cost", -1)],
 )
+@pytest.mark.usefixtures("quick_training")
 def test_sweepers_and_trackers_get_the_score_of_the_sweep_metric(tmp_path: Path, word: str, metric: str, sign: int) -> None:
     logged: dict[str, float] = {}
     settings = configure(program.RunConfig, ["tracking=none", "agents=paper", *SMALL, word])
@@ -292,6 +293,7 @@ def test_a_default_name_replaces_no_shipped_policy_of_another_market(overrides, 
     assert program.train(settings, tmp_path).title == name
 
 
+@pytest.mark.usefixtures("quick_training")
 def test_runs_with_one_output_lose_no_policy(tmp_path: Path) -> None:
     shared = [f"output={tmp_path / 'shared'}", "name=mine", "curve_seeds=0"]
     first = weights(run(tmp_path / "first", *shared))
@@ -300,6 +302,7 @@ def test_runs_with_one_output_lose_no_policy(tmp_path: Path) -> None:
     assert first != second and kept == [first, second, first, second]  # of each run, the replaced one, and the output
 
 
+@pytest.mark.usefixtures("quick_training")
 def test_the_printed_command_serves_the_policy_on_its_own_terms(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run(tmp_path, "market.miss_price=3", "curve_seeds=0")
     command = shlex.split(capsys.readouterr().out.rpartition("serve it: ")[2])

@@ -1,7 +1,6 @@
 """What the tests of this folder share."""
 
-from collections.abc import Callable, Iterator
-from functools import cache
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +15,8 @@ from wwwserve.market.observation import OBSERVATION_SIZE
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _one_table_of_operators() -> Iterator[None]:
-    """Keep the table of operators that torch makes anew for each export to ONNX, which takes a second; nothing here changes it."""
-    from torch.onnx._internal.exporter._registration import ONNXRegistry
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ONNXRegistry, "from_torchlib", staticmethod(cache(ONNXRegistry.from_torchlib)))
-        yield
+def _quick_exports(one_table_of_operators: None) -> None:
+    """Most modules here export."""
 
 
 @pytest.fixture

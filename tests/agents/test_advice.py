@@ -82,6 +82,7 @@ def test_fallback_is_the_formula_with_a_small_headroom_and_can_apply_to_one_memb
 
 
 @pytest.mark.e2e
+@pytest.mark.usefixtures("quick_training")
 def test_the_printed_command_and_the_card_follow_the_advice(tmp_path, capsys):
     small = "env=tiny", "agents.steps=100", "eval_seeds=2", "finetune.validation_episodes=2", "env.providers.0.cost_per_hour=7"
     result = train(fine_tuning(*small, "env.reward.gpu_cost=50", "env.limits.target_attainment=0.95"), tmp_path)

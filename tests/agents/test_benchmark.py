@@ -102,6 +102,7 @@ def test_a_training_of_0_11_0_gets_more_seeds_without_the_quote_search(done):
     assert (training.seed, training.quote_search.share) == (1, 0)
 
 
+@pytest.mark.usefixtures("quick_training")
 def test_a_benchmark_goes_on_after_a_full_disk_and_its_entries_can_be_trained_again(done, tmp_path, monkeypatch, capsys):
     write = entries.write_results
 

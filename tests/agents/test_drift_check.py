@@ -31,9 +31,8 @@ def step(batch):
 
 
 @pytest.fixture(autouse=True)
-def _in_folder_without_plots(tmp_path, monkeypatch):
+def _in_folder_without_plots(tmp_path, monkeypatch, without_figures):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("wwwserve.agents.evaluation.plots.draw", lambda *_: None)
 
 
 @pytest.mark.parametrize(("load", "warnings"), [(2.0, 1), (0.1, 0)])

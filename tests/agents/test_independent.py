@@ -76,6 +76,7 @@ def test_members_keep_their_seats_in_every_network_and_beside_other_policies():
 
 
 @pytest.mark.e2e
+@pytest.mark.usefixtures("without_figures")
 def test_a_run_exports_each_provider_and_keeps_the_policy_that_it_replaces(tmp_path):
     former = tmp_path / "out/pair/policy.onnx"
     former.parent.mkdir(parents=True)

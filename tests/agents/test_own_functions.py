@@ -91,8 +91,9 @@ def test_a_reward_of_another_shape_is_refused() -> None:
 
 @pytest.mark.parametrize("learner", ["ppo", "mappo"])
 @pytest.mark.e2e
+@pytest.mark.usefixtures("quick_training")
 def test_a_policy_carries_its_view_with_it(learner: str, tmp_path: Path) -> None:
-    words = [*QUICK, f"agents={learner}", f"agents.observation={__name__}:first_two"]
+    words = [*QUICK, "curve_seeds=0", f"agents={learner}", f"agents.observation={__name__}:first_two"]
     policy = train(configure(RunConfig, words), tmp_path).policy
     assert policy is not None
     card = yaml.safe_load((policy / "card.yaml").read_text())
@@ -119,6 +120,7 @@ def test_a_view_that_cannot_be_used_is_refused(view: str, said: str, tmp_path: P
 
 
 @pytest.mark.e2e
+@pytest.mark.usefixtures("quick_training")
 def test_a_policy_class_is_trained_and_exported_with_its_skip_connection(tmp_path: Path) -> None:
     settings = [*QUICK, "curve_seeds=0", f"agents.policy_class={__name__}:SkipPolicy"]
     exported = load(train(configure(RunConfig, settings), tmp_path).policy).policy

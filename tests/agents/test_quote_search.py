@@ -81,11 +81,10 @@ def learned_quote(folder, tracker, *overrides, resumed=None):
 
 
 @pytest.fixture
-def validation(monkeypatch):
+def validation(monkeypatch, without_figures):
     """The welfare with the formula is 0, and that with a learned quote is `gain`."""
     welfare = Mock(gain=1.0, side_effect=lambda _, policy, *__: np.full(2, welfare.gain * any(policy.quote.weights)))
     monkeypatch.setattr(quote_stage, "welfare_by_episode", welfare)
-    monkeypatch.setattr("wwwserve.agents.training.learning.draw_curves", Mock(return_value=None))
     return welfare
 
 

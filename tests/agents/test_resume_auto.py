@@ -33,11 +33,9 @@ class Killed(BaseException):
 
 
 @pytest.fixture(autouse=True)
-def open_tracker(tmp_path, monkeypatch):
+def open_tracker(tmp_path, monkeypatch, without_figures):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", ["train.py"])
-    monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
-    monkeypatch.setattr("wwwserve.agents.training.learning.draw_curves", Mock())
     monkeypatch.setattr("wwwserve.agents.training.reporting.advice.advise_reserve", Mock(return_value=Advice()))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:

@@ -42,12 +42,10 @@ CHANGES = [
 
 
 @pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.slow] if name in REPEATS else []) for name in RUNS])
-def settings(request, tmp_path, monkeypatch):
-    """The overrides of a tiny run, without the plots and most baselines, which take longer than it does."""
+def settings(request, tmp_path, monkeypatch, quick_training):
+    """The overrides of a tiny run."""
     monkeypatch.chdir(tmp_path)
     Path("counts.csv").write_text("t_s,requests\n" + "".join(f"{60 * minute},{50 + minute % 7}\n" for minute in range(20)))
-    monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
-    monkeypatch.setattr(RunConfig, "baselines", ["random"])
     if request.param == "tutorial":
         module = {}
         exec(TUTORIAL.read_text().rpartition("```python")[2].partition("```")[0], module)
@@ -77,6 +75,7 @@ def test_a_stopped_run_is_resumed_scored_tracked_and_exported(settings, monkeypa
     tracker = Mock(id="tracked", where=None)
     open_tracker = Mock(return_value=tracker)
     monkeypatch.setattr("wwwserve.agents.training.run.open_tracker", open_tracker)
+    monkeypatch.setattr("wwwserve.agents.training.nn.view.check_exportable", Mock())  # the run exports at its end
     stop_after_one_iteration(settings, "first")
     steps = read_checkpoint(Path("first")).steps
     result = train(configure(RunConfig, ["resume=first", f"agents.steps={2 * steps}", "output=out"]), Path("second"))

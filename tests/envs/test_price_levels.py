@@ -62,6 +62,7 @@ def test_a_node_sets_the_markup_of_its_markets_level():
 
 
 @pytest.mark.e2e
+@pytest.mark.usefixtures("quick_training")
 def test_a_training_stores_its_levels_on_the_card_and_logs_its_tables(tmp_path):
     small = "agents.steps=256 agents.networks=4 agents.minibatch=64 eval_seeds=2 curve_seeds=0 tracking.mode=offline"
     run = configure(RunConfig, ["env=buyers", "market.price_levels=[1,2,3,4,5,6,7]", "table_episodes=1", *small.split()])

@@ -92,7 +92,10 @@ def test_the_help_of_serve_lists_every_setting_with_default_and_meaning(capsys: 
 
 @pytest.mark.parametrize(
     "words",
-    [pytest.param(("up", "--duration", "1"), marks=pytest.mark.e2e), ("ledger", "serve", "--data-dir", "{}")],
+    [
+        pytest.param(("up", "--scenario", "tiny", "--nodes", "1", "--duration", "1"), marks=pytest.mark.e2e),
+        ("ledger", "serve", "--data-dir", "{}"),
+    ],
 )
 @pytest.mark.long
 def test_a_command_whose_output_nobody_reads_ends_silently(tmp_path: Path, words: tuple[str, ...]) -> None:

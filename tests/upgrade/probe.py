@@ -20,6 +20,7 @@ from unittest.mock import patch
 
 import numpy as np
 import yaml
+from hydra.core.config_store import ConfigStore
 
 import wwwserve
 
@@ -189,5 +190,6 @@ def run(function, arguments):
 if __name__ == "__main__":
     assert Path(wwwserve.__file__).parents[1].samefile("."), f"imported another revision: {wwwserve.__file__}"
     logging.disable()
+    ConfigStore.__deepcopy__ = lambda store, _memo: store  # as in tests/shortcuts.py
     cases = json.loads(Path(sys.argv[1]).read_text())
     Path(sys.argv[2]).write_text(json.dumps({name: run(*call) for name, call in cases.items()}))
