@@ -46,7 +46,8 @@ def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     uv, folder = [sys.executable, "-m", "uv", "--quiet"], tmp_path_factory.mktemp("environment")
     python = NEWEST_PYTHON if request.param == "wheel" else sys.executable
     run(folder, *uv, "venv", "--python", python, "venv")
-    install = [*uv, "pip", "install", "--python", "venv"]
+    wheels = [f"--find-links={place}" for place in os.environ.get("PIP_FIND_LINKS", "").split()]  # such as torch's CPU build
+    install = [*uv, "pip", "install", "--python", "venv", *wheels]
     if request.param == "git":
         run(folder, *install, *PINS, f"wwwserve[live] @ git+{ROOT.as_uri()}")
     else:
@@ -72,6 +73,7 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
         "preset=finetune",
         "env=recorded",
         *short,
+        "finetune.validation_episodes=2",
         "name=own",
         "tracking=none",
         "output=mine",

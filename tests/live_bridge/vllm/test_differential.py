@@ -81,6 +81,8 @@ CASES: dict[str, tuple[str, dict[str, Any] | None]] = {
     "embeddings wrong": ("/v1/embeddings", {"input": "a"}),  # for this model
 }
 CHATS = ["chat", "chat stream", "chat usage", "chat no usage", "chat schema stream", "chat wrong stream"]
+BY_ROUTE = [name for name in CASES if not {"n", "logprobs", "tool", "schema", "echo", "usage"} & set(name.split())]
+"""Without the cases that differ from another only by fields of the request."""
 VARYING = {"id", "item_id", "call_id", "request_id", "created", "created_at", "completed_at", "timings"}
 """Ids and times."""
 
@@ -96,7 +98,7 @@ def model() -> Path:
 def three_ways(url: str, folder: Path, kind: str = "auto", *, lacks_model: bool = False) -> Iterator[list[str]]:
     """URLs of an engine, of a node before it, and of a node that sends all its work to that one, or lacks the model."""
     settings = steady(initial_credit=5000)
-    settings["engine"]["kind"] = kind
+    settings["engine"] |= {"kind": kind, "metrics_interval_s": 2.0}  # each reading takes CPU time from the engine
     settings["peers"] = {"allowed_fields": ["prompt_logprobs"]}  # for "text echo"
     settings |= {"policy": [NEVER, NEVER], "last": {"engine": {"kind": "fake"}}} if lacks_model else {"policy": [ALWAYS, NEVER]}
     with asyncio.Runner() as runner:
@@ -179,8 +181,9 @@ def test_each_route_of_vllm_is_passed_or_closed_on_purpose(vllm: list[str]) -> N
     assert "/sleep" in paths and ask(vllm[1], "/sleep", {}).status_code == 403
 
 
-def test_every_route_answers_alike_when_only_a_peer_serves_the_model(vllm: list[str], tmp_path: Path) -> None:
-    cases = [case for name, case in CASES.items() if case[1] is not None and not name.startswith("responses wrong")]
+@pytest.mark.parametrize("names", [BY_ROUTE, pytest.param(CASES, marks=pytest.mark.slow)], ids=["by route", "all cases"])
+def test_every_route_answers_alike_when_only_a_peer_serves_the_model(vllm: list[str], tmp_path: Path, names) -> None:
+    cases = [CASES[name] for name in names if CASES[name][1] is not None and not name.startswith("responses wrong")]
     with three_ways(vllm[0], tmp_path, lacks_model=True) as urls:
         for path, more in (*cases, *((path, {}) for path in ROUTES)):
             compare(urls, path, more)
