@@ -24,6 +24,7 @@ pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).parents[1]
 RELEASED = ROOT / "tests" / "released"
 COMMITS = ("2a9b608", "48e6f95", "6e62315", "067561d", "8ddb45e")
+LATER = ("5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b")
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
 MOVED_IN_NODES = {"live_bridge.api.models": "live_bridge.peers.models", "live_bridge.api.request": "live_bridge.execution.job"}
@@ -203,9 +204,9 @@ def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path,
     assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
 
 
-@pytest.mark.parametrize("commit", ["5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b"])
+@pytest.mark.parametrize("commit", [*(pytest.param(commit, marks=pytest.mark.slow) for commit in LATER[:-1]), LATER[-1]])
 def test_the_documented_names_of_a_later_release_are_called_as_before(tmp_path: Path, commit: str) -> None:
-    """Its other names are internal, or those of an earlier release."""
+    """Its other names are internal, or those of an earlier release. The last release has the names of all before it."""
     documented = set(re.findall(r"\w+", (ROOT / "docs" / "api.md").read_text("utf-8")))
     released = snapshot(commit)
     released["wwwserve/envs/batch.py"] += "\ndef export(): pass"  # shows that the comparison finds a break

@@ -52,9 +52,7 @@ def train_and_export(folder, algorithm, layers, activation, view, interval_s, he
     return policy, MarketVecEnv(batch), export(policy, folder / "ours", **stated)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, pytest.param(1, marks=pytest.mark.long), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 50))]
-)
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
 def test_model_and_export_choose_the_same_levels_over_an_episode(seed, tmp_path):
     draw = random.Random(seed)
     drawn = {key: draw.choice(values) for key, values in CHOICES.items()}

@@ -5,7 +5,7 @@ import pytest
 from benchmarks.false_winners import SEEDS, VERDICTS, false_winner_rate, report_names_winner
 
 
-@pytest.mark.parametrize("seeds", [SEEDS[0], *(pytest.param(seeds, marks=pytest.mark.long) for seeds in SEEDS[1:])])
+@pytest.mark.parametrize("seeds", [SEEDS[0], *(pytest.param(seeds, marks=pytest.mark.slow) for seeds in SEEDS[1:])])
 def test_a_report_rarely_names_a_winner_among_equals(seeds):
     assert 0.03 <= false_winner_rate(report_names_winner, seeds, trials=1000) <= 0.07
 

@@ -176,7 +176,7 @@ VALUES = [
 ]
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))])
 def test_one_more_column_changes_nothing_unless_the_manual_lists_it_as_an_input(tmp_path, seed):
     draw = random.Random(seed)
     manual = Path(__file__).parents[3].joinpath("docs/scenarios.md").read_text("utf-8")

@@ -59,7 +59,7 @@ def test_each_month_gets_its_own_trades_after_an_hour_without_the_keeper():
     run(f"{COMMAND} --seeds 1 --nodes 3 --start 2027-01-31T23:30 --keeper-away 60")
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "options", "invariant"),
     [

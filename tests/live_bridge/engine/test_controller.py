@@ -357,7 +357,7 @@ async def disturb(node, chance):
     return [(model, await user) for model, user in users]
 
 
-@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 200))])
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 200))])
 @in_virtual_time
 @pytest.mark.long
 async def test_whatever_happens_requests_end_states_converge_a_gpu_is_exclusive_and_the_bill_is_true(tmp_path, seed):
