@@ -38,11 +38,12 @@ def content_of(file):
     return text
 
 
-def shipped_defaults(_loader, defaults, repo):
-    """Identify a list of shipped files, which no test edits."""
-    is_ours = any(source.provider == "main" and source.path == str(FOLDER) for source in repo.get_sources())
-    has_own_file = any(default.config_path.lower().endswith(YAML) for default in defaults)
-    return repr(defaults) if is_ours and not has_own_file else None
+def files_in(_loader, defaults, repo):
+    """Identify shipped files by their names, since no test edits them, and a user's files by their content too."""
+    if not any(source.provider == "main" and source.path == str(FOLDER) for source in repo.get_sources()):
+        return None
+    own = [default.config_path for default in defaults if default.config_path.lower().endswith(YAML)]
+    return repr((defaults, [repo.load_config(path).config for path in own]))
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -50,11 +51,11 @@ def _read_each_config_once():
     merge = ConfigLoaderImpl._compose_config_from_defaults_list
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(OmegaConf, "load", staticmethod(memoize(OmegaConf.load, content_of)))
-        patch.setattr(ConfigLoaderImpl, merge.__name__, memoize(merge, shipped_defaults))
+        patch.setattr(ConfigLoaderImpl, merge.__name__, memoize(merge, files_in))
         # each composition would copy the files of all earlier tests, and never changes the copy
         patch.setattr(ConfigStore, "__deepcopy__", lambda store, _memo: store, raising=False)
         patch.setattr(registry, "parse_yaml", memoize(registry.parse_yaml, lambda text, _place: text))
-        patch.setattr(config_files, "profiles", memoize(config_files.profiles, lambda *wanted: None if wanted else "shipped"))
+        patch.setattr(config_files, "profiles", memoize(config_files.profiles, lambda wanted=None: "all" if wanted is None else None))
         yield
 
 

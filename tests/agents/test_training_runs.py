@@ -75,7 +75,6 @@ def test_a_stopped_run_is_resumed_scored_tracked_and_exported(settings, monkeypa
     tracker = Mock(id="tracked", where=None)
     open_tracker = Mock(return_value=tracker)
     monkeypatch.setattr("wwwserve.agents.training.run.open_tracker", open_tracker)
-    monkeypatch.setattr("wwwserve.agents.training.nn.view.check_exportable", Mock())  # the run exports at its end
     stop_after_one_iteration(settings, "first")
     steps = read_checkpoint(Path("first")).steps
     result = train(configure(RunConfig, ["resume=first", f"agents.steps={2 * steps}", "output=out"]), Path("second"))

@@ -13,8 +13,12 @@ from live_bridge.tools.traffic.scenario import RequestSpec
 from tests.live_bridge.shifting_traffic import CHAT
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("settings", [["env.limits.target_attainment=null"], []], ids=["without limits", "default limits"])
+@pytest.mark.e2e
+@pytest.mark.parametrize(
+    "settings",
+    [pytest.param(["env.limits.target_attainment=null"], marks=pytest.mark.slow), []],
+    ids=["without limits", "default limits"],
+)
 def test_default_nodes_keep_most_of_what_the_simulator_promises(settings):
     parser = argparse.ArgumentParser()
     cluster_config.add_arguments(parser)

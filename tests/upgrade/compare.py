@@ -40,12 +40,12 @@ def probe(source, cases, folder):
     return json.loads((folder / "results.json").read_text())
 
 
-def run_all(old, new, folder, earlier=KEPT_FOR_FILES):
+def run_all(old, new, folder):
     """Return the results of the releases by their names, `old` last, then those of `new`, and the true ones.
 
-    None stands for the checkout, with its uncommitted changes. The `earlier` releases join if `old` is the last one.
+    None stands for the checkout, with its uncommitted changes.
     """
-    releases = [*(earlier if commit_of(old) == commit_of(LAST_RELEASE) else ()), old]
+    releases = [*(KEPT_FOR_FILES if commit_of(old) == commit_of(LAST_RELEASE) else ()), old]
     folders = {revision: folder / f"revision-{index}" for index, revision in enumerate([*releases, new])}
     folders[new].mkdir(exist_ok=True)
     sources = {revision: export(revision, own / "source") if revision else ROOT for revision, own in folders.items()}

@@ -3,16 +3,15 @@
 import pytest
 
 from tests.upgrade.compare import corrections_since, differences, report, run_all
-from tests.upgrade.revisions import KEPT_FOR_FILES, LAST_RELEASE, RELEASES, ROOT
+from tests.upgrade.revisions import LAST_RELEASE, RELEASES, ROOT
 
 ACCEPTED = {"outcome": "accepted", "rate": 1}
 REFUSED = {"outcome": "refused", "message": "no header"}
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("earlier", [(), pytest.param(KEPT_FOR_FILES, marks=pytest.mark.slow)], ids=["alone", "with earlier ones"])
-def test_the_checkout_differs_from_the_last_release_only_by_corrected_results(tmp_path, earlier):
-    releases, new, truths = run_all(LAST_RELEASE, None, tmp_path, earlier)
+def test_the_checkout_differs_from_the_last_release_only_by_corrected_results(tmp_path):
+    releases, new, truths = run_all(LAST_RELEASE, None, tmp_path)
     assert not report(releases, new, truths, corrections_since(LAST_RELEASE))
     assert not {name: result for name, result in new.items() if result["outcome"] in {"crashed", "unsupported"}}
     assert not {name: result for name, result in new.items() if name.startswith("shipped") and result["outcome"] == "refused"}

@@ -1,4 +1,4 @@
-"""Real vLLM servers for tests, on a machine without a GPU: started one at a time, and gone when they are left."""
+"""Real vLLM servers for tests, on a machine without a GPU: gone when they are left."""
 
 import asyncio
 import os

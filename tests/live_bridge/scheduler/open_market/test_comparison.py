@@ -35,12 +35,12 @@ def test_nodes_match_the_simulator_in_the_first_minutes(game, seed, steps, cover
 @pytest.mark.parametrize(
     ("seed", "game"),
     [
-        pytest.param(seed, game, marks=pytest.mark.long if seed in (1, 4) else pytest.mark.slow)
+        pytest.param(seed, game, marks=pytest.mark.long if 2 <= seed < len(GAMES) else pytest.mark.slow)
         for seed, game in zip(range(20), cycle(GAMES))
     ],
 )
 def test_nodes_match_the_simulator(seed, game):
-    """The other tests cover the games of the slow seeds."""
+    """Two other tests here play the games of the first two seeds."""
     counts = compare(game, seed, STEPS)
     assert counts["bills"] > 100
     assert counts["learned reserves"] == (0 if game == "no target" else 4)
