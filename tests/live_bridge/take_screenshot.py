@@ -23,12 +23,15 @@ WIDTH, HEIGHT = 1280, 800
 MARKET = ("up", "--time-scale", "10")
 LIVELY = "now.nodes.some((node) => node.released && !node.usage) && document.querySelectorAll('#ways .flow').length >= 4"
 """What the picture waits for: a released GPU, and requests that travel."""
+UNUSED_FEATURES = "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "InitialWebUI", "SpareRendererForSitePerProcess"
+"""For these, Chromium starts further processes with each window, which take 40% of the tests' CPU time."""
 
 
 @asynccontextmanager
 async def chromium() -> AsyncIterator[Browser]:
     """Run the Chromium that is on PATH; Playwright downloads none."""
-    async with async_playwright() as playwright, await playwright.chromium.launch(executable_path=CHROMIUM) as browser:
+    args = [f"--disable-features={','.join(UNUSED_FEATURES)}"]
+    async with async_playwright() as playwright, await playwright.chromium.launch(executable_path=CHROMIUM, args=args) as browser:
         yield browser
 
 
