@@ -55,7 +55,8 @@ def _read_each_config_once():
         # each composition would copy the files of all earlier tests, and never changes the copy
         patch.setattr(ConfigStore, "__deepcopy__", lambda store, _memo: store, raising=False)
         patch.setattr(registry, "parse_yaml", memoize(registry.parse_yaml, lambda text, _place: text))
-        patch.setattr(config_files, "profiles", memoize(config_files.profiles, lambda wanted=None: "all" if wanted is None else None))
+        all_profiles = memoize(config_files.profiles, lambda wanted=None: "all" if wanted is None else None)
+        patch.setattr(config_files, "profiles", all_profiles)
         yield
 
 
