@@ -22,7 +22,7 @@
     ledger audit node/ledger.sqlite: &audit_2 [46 entries, 2040.000000 credits, 5971a49f]
     ledger audit backup/ledger.sqlite: *audit_2
   runs:
-    run: {steps: 9000, first: [6145, .inf], last: [9000, .inf]}
+    run: {steps: 9000, first: [4608, 4608], last: [9216, 9216]}
   evaluations:
     env=tiny policies=[run/kept]: []
   served:
