@@ -15,7 +15,7 @@ from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe
 from wwwserve.agents.training.reporting.advice import Advice
 from wwwserve.agents.training.reporting.baselines import evaluating_baselines
 from wwwserve.agents.training.reporting.leads import play_rival
-from wwwserve.agents.training.reporting.outputs import play_verdict, publish, report, report_leads, report_scores, score_quote
+from wwwserve.agents.training.reporting.outputs import play_verdict, publish, report, report_scores, score_quote, store_leads
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.stored.resume import AUTO, WARM_START_COPY, earlier_folder
@@ -90,10 +90,14 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     result = Result(run.title, folder, policy, trained.steps, trained.wall_s, subject.name, evaluation, run.scored_metric)
     notes = score_quote(run, subject, result, tracker)
     verdict = play_verdict(run, policy, began_cpu_s)
-    report_scores(run, subject, result, tracker, verdict)
-    advice = recipe.advise(policy, tracker, trained.steps)
-    if leads := play_rival(run, policy, verdict, advice):
-        report_leads(leads, result, tracker)
+    scores = report_scores(run, subject, result, tracker, verdict)
+    try:
+        advice = recipe.advise(policy, tracker, trained.steps)
+        if leads := play_rival(run, policy, verdict, advice):
+            store_leads(leads, folder)
+            scores |= leads.metrics()
+    finally:
+        tracker.log(scores, trained.steps)  # in one call: programs read the scores from the last row of metrics.csv
     policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
     report(run, subject, result, behaviour, advice, tracker, *notes, verdict=verdict, leads=leads)
     print(recipe.commands(policy, folder, advice))
@@ -108,7 +112,7 @@ def _evaluate_baseline(run: RunConfig, folder: Path, tracker: Tracker) -> Result
     with evaluating_baselines(run) as evaluate:
         evaluation, behaviour = evaluate(subject)
     result = Result(run.title, folder, None, 0, 0.0, subject.name, evaluation, run.scored_metric)
-    report_scores(run, subject, result, tracker)
+    tracker.log(report_scores(run, subject, result, tracker), result.agent_steps)
     report(run, subject, result, behaviour, Advice(), tracker)
     return result
 

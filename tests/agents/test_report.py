@@ -1,5 +1,6 @@
 """The report of a run says what its evaluation measured."""
 
+import csv
 import json
 import re
 from itertools import combinations
@@ -125,6 +126,9 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_pat
     unlimited = welfare(policy, run.eval_first_seed, 16) - welfare("tuned_pricing_rule", run.eval_first_seed, 16)
     leads = [stored["rival"][f"lead_{name}"][0] for name in ("as_trained", "without_limits")]
     assert leads == pytest.approx([(served[0] - served[1]) / 16, unlimited], rel=1e-5)
+    *_, scores = csv.DictReader((tmp_path / "metrics.csv").read_text().splitlines())
+    logged = [float(scores[f"eval/{name}"]) for name in ("lead", "lead_as_trained", "lead_without_limits")]
+    assert logged == pytest.approx([lead, *leads], rel=1e-5)
     assert re.search(r"Served as trained on 16 .*tuned_pricing_rule.*\nWithout limits on 16 .*\n\nwatch it", out)
     own = stored["policies"]["ppo_tiny"]
     assert own["agent_steps"] == 66_883_840 + 144

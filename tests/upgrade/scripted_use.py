@@ -1,5 +1,6 @@
 """Uses a revision as its users do, and outlines the outputs: a training, an evaluation, a node with its engines, and a replay."""
 
+import csv
 import json
 import re
 import shlex
@@ -89,7 +90,8 @@ def execute(source, folder, line, *, check=True):
 def train(source, folder):
     (folder / "short.yaml").write_text(SCENARIO)
     execute(source, folder, TRAINING)
-    return [files_of(folder / "training")]
+    *_, scores = csv.DictReader((folder / "training" / "metrics.csv").read_text().splitlines())
+    return [files_of(folder / "training") | {"last row of metrics.csv": {name: {} for name, cell in scores.items() if cell}}]
 
 
 def evaluate(source, folder):

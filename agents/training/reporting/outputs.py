@@ -53,8 +53,8 @@ def play_verdict(run: RunConfig, policy: Path, began_cpu_s: float) -> Comparison
 
 def report_scores(
     run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker, verdict: Comparison | None = None
-) -> None:
-    """Show the comparison in the terminal, write it to the run's folder, and log it."""
+) -> dict[str, float]:
+    """Show the comparison in the terminal, write it to the run's folder, and log its tables. Returns the metrics to log."""
     evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
     show(ResultsTable(evaluation, result.subject))
     points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
@@ -65,7 +65,6 @@ def report_scores(
         points |= {"eval/lead": lead.point, "eval/lead_low": lead.low, "eval/lead_high": lead.high}
         more["verdict"] = {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead)}
     write_json(evaluation, folder, config=asdict(run), source=source()._asdict(), **more)
-    tracker.log(points, steps)
     tracker.table("eval/scores", *evaluation.rows(), steps)
     if "price" in evaluation.played[result.subject].metrics:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
@@ -73,13 +72,12 @@ def report_scores(
         tracker.picture("eval/demand", picture, steps)
     if run.table_episodes:
         _report_tables(run, subject, result, tracker)
+    return points
 
 
-def report_leads(leads: Leads, result: Result, tracker: Tracker) -> None:
-    """Add them to evaluation.json, and log them."""
-    file = result.folder / "evaluation.json"
+def store_leads(leads: Leads, folder: Path) -> None:
+    file = folder / "evaluation.json"
     write_results(file, json.loads(file.read_bytes()) | {"rival": leads.to_json()})
-    tracker.log(leads.metrics(), result.agent_steps)
 
 
 def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
