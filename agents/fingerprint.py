@@ -16,7 +16,6 @@ from wwwserve.agents.policies.registry import CLASS, POLICY_FILE, folder_of, mem
 from wwwserve.conf import YAML
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.config_files import Simulation, profiles, scenario
-from wwwserve.former_names import without_unused
 from wwwserve.rule_cache import imported_names
 
 WORLD = (
@@ -28,6 +27,46 @@ SOURCES = (*WORLD, "agents/policies/*.py", "agents/evaluation/episodes.py", "age
 """Source files of a score."""
 TRAINING_SOURCES = (*SOURCES, "agents/training/**/*.py", "agents/reserve/*.py", "agents/benchmark/entries.py")
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
+UNUSED: dict[str, tuple[object, ...]] = {
+    **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
+    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation", "trace_format"), (None,)),
+    "quote_timeout_s": (0.25,),
+    "superseded_by": (None, "waves"),
+    "date_order": (None,),
+    "round_robin": (False,),
+    "engine_model": (1,),
+    "weight": (1,),
+    **dict.fromkeys(("wave", "front_door", "draw", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
+    **dict.fromkeys(("peer_weight", "balance", "balance_scenarios", "independent"), (0,)),
+    "elastic": (0,),
+    "observation_version": (2,),
+    "gpu_cost": (400,),
+    "gpu_cost_spread": (1,),
+    "releasable": (1,),
+    **dict.fromkeys(("payment", "model", "models", "policy_class", "heads", "fixed_levels", "entries"), (None,)),
+    "miss_price": (2,),
+    "wait_for_start": (0,),
+    **dict.fromkeys(("engine_slowdown", "engine_slowdown_spread"), (1,)),
+    **dict.fromkeys(("max_in_flight", "buyers", "price_levels", "recorded", "choice"), (None,)),
+    "markup_s": (70,),
+    "activation": ("tanh",),
+    "target_kl": (None,),
+    "deterministic": (False,),
+    "masked": (False,),
+    "as_trained": (False,),
+    "reserve": ("formula",),
+    "make_or_buy": (None,),
+    "size_estimator": (None,),
+    "sends_max_tokens": (True,),
+    **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format", "format"), (None,)),
+}
+
+
+def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = UNUSED) -> Any:
+    """Drop the settings that earlier releases lacked where they change nothing, so that their benchmark entries stay valid."""
+    if isinstance(values, dict):
+        return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
+    return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
 
 
 def fingerprint(*inputs: object, sources: tuple[str, ...] = SOURCES) -> str:

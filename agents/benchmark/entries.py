@@ -21,14 +21,13 @@ from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
-from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, fingerprint, named_contents, settings_of
+from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, UNUSED, fingerprint, named_contents, settings_of, without_unused
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import UNUSED_IN_0_8, without_unused
 from wwwserve.market.market_config import Range
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -44,6 +43,8 @@ CURVE_SHARE = 0.25
 """Of a task's episodes, the first so many are played for the points of a curve."""
 FORMER_LENGTHS = "env.workloads.reasoning.lengths=reasoning"
 """Restores the answer lengths that the paper's scenarios had before 0.10.0."""
+UNUSED_IN_0_8 = UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}
+"""The digests of 0.9.0 include these two defaults, and those of 0.8.0 do not."""
 
 
 @dataclass(frozen=True)

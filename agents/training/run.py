@@ -16,6 +16,7 @@ from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
 from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.signals import interrupt_on_sigterm
@@ -52,7 +53,6 @@ from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import as_stored_in
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import restore, without_unused
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.algorithms.loop import Checkpoint
@@ -282,6 +282,5 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     resolve_name("wwwserve.agents.training.cli:main")(arguments, command)
 
 
-restore(__name__)
 if __name__ == "__main__":
     main()

@@ -14,6 +14,7 @@ from uuid import UUID
 import pytest
 import yaml
 
+from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.training import cli, stages, tune
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.stored import run_state
@@ -22,7 +23,6 @@ from wwwserve.conf.compose import configure
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand import recorded, trace_lengths, traces
-from wwwserve.former_names import without_unused
 from wwwserve.packages import version
 
 pytestmark = pytest.mark.e2e

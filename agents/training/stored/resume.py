@@ -16,7 +16,6 @@ from wwwserve.conf.files import merge
 from wwwserve.conf.stored_lengths import as_stored_in
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import NONE, warn_once
-from wwwserve.former_names import BEFORE
 from wwwserve.games import game_of
 
 AUTO = "auto"
@@ -28,6 +27,11 @@ NOT_LEARNED_FROM = (
     *("agents.steps", "agents.time_limit_s", "agents.checkpoint_every", "agents.torch_threads", "agents.eval_split"),
 )
 """Settings that say how long a run learns, and how it is reported."""
+BEFORE = {
+    "agents": {"copies": 1, "whiten": False},
+    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
+}
+"""Settings that earlier versions did not have, and the values that do what those did."""
 GROUPS = ("env", "market", "agents")
 _TIED_TO_WEIGHTS = {
     "env": ("name",),

@@ -13,12 +13,12 @@ from typing import Any, Self
 import yaml
 
 from wwwserve.agents.atomic_io import write_results, write_whole
+from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.jobs import digest
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_run import CONFIG_FILE, INPUTS_FILE, STAMP_FILE, STATE_FILE, StoredRun
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import without_unused
 from wwwserve.packages import version
 
 CHECKPOINT_FILE = "checkpoint.pt"
