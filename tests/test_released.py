@@ -657,10 +657,13 @@ def test_a_card_counts_all_stages_and_its_quote_can_be_left_out(release):
     assert kept.has_learned_quote and not load("./kept+formula").has_learned_quote
 
 
-@data_of("0.13.0")
-@pytest.mark.parametrize(("file", "requests"), [("shop.yaml", 96), ("former.yaml", 111)])
+@pytest.mark.parametrize(
+    ("release", "file", "requests"),
+    [("0.13.0", "shop.yaml", 96), ("0.13.0", "former.yaml", 111), ("0.14.0", "shop.yaml", 247), ("0.14.0", "former.yaml", 208)],
+    indirect=["release"],
+)
 def test_overlapping_exports_play_as_the_release_in_their_format_read_them(release, file, requests):
-    demand = scenario(file).providers[1].demand
+    demand = scenario(file).providers[-1].demand
     assert len(traces.played_rows(demand.trace, 1, 1e9, form=demand.trace_format)[0]) == requests
 
 
@@ -675,6 +678,60 @@ def test_a_node_remembers_the_lengths_of_each_applications_answers(release):
                 reply.read()
             (record,) = eventually(get, f"{url}/requests?id={key}")["requests"]
             assert record["forecast_output_tokens"] == pytest.approx(tokens, rel=0.1)
+
+
+def requests_per_episode(run: Path) -> float:
+    (policy, *_baselines) = json.loads((run / "evaluation.json").read_text())["policies"].values()
+    return policy["summary"]["requests"][0]
+
+
+@data_of("0.14.0")
+@trains
+def test_resume_auto_continues_a_stamped_run_with_its_own_reader_and_its_range_of_demand(release):
+    run_training(
+        "resume=auto env=shop.yaml env.limits.as_trained=true market.miss_price=3 market.initial_credit=30000 name=kept "
+        "curve_seeds=0 agents.networks=16 agents.rollout=64 agents.minibatch=1024 agents.hidden=[16] agents.steps=147456 "
+        "quote_search.share=0.02 quote_search.pairs=2"
+    )
+    (run,) = Path("runs/auto").glob("*/")
+    rows = csv.DictReader((run / "metrics.csv").read_text().splitlines())
+    assert [int(row["agent_steps"]) for row in rows if row["train/reward_mean"]] == list(range(4096, 147_457, 4096))
+    assert requests_per_episode(run) == 2573
+    card = read_yaml(run / "kept/card.yaml")
+    assert card["observation"]["ranges"]["demand_variation"] == pytest.approx([0.52, 0.79], abs=0.02)
+    assert card["config"]["env"]["limits"]["as_trained"] is True
+    stamps = json.loads((run / ".releases.json").read_text())
+    assert (len(stamps["releases"]), stamps["releases"][0], stamps["before"]) == (2, "0.14.0", None)
+
+
+@data_of("0.14.0")
+@trains
+def test_a_sweep_that_two_releases_have_run_ends_with_the_reader_of_the_first(release):
+    run_training(
+        "-m resume=auto hydra.sweep.dir=sweep env=small.yaml curve_seeds=0 agents.networks=4 agents.minibatch=128 "
+        "agents.hidden=[8] agents.steps=1536 quote_search.share=0 agents.learning_rate=0.001,0.002"
+    )
+    stopped, added = sorted(Path("sweep").glob("*/"))
+    assert requests_per_episode(stopped) == requests_per_episode(added) == 20
+    assert [steps for steps, _ in json.loads((stopped / ".state.json").read_text())["legs"]][-1] == 1024
+
+
+@data_of("0.14.0")
+def test_a_node_keeps_the_terms_of_its_card_and_so_does_a_backup_without_the_card(release):
+    def assert_same_terms(status):
+        assert status["id"].startswith("41e63623")
+        assert [status["trade"][key] for key in ("line", "credits_per_unit", "owed")] == [30_000, 600, -18.731984]
+
+    with node("--config=node.yaml") as url:
+        status = get(f"{url}/status")
+        live_bridge("ledger", "backup", "node", "backup")
+    assert_same_terms(status)
+    assert status["policy_version"]["checksum"] == "94f13b413b67"
+    assert {name: tier["slo_s"] for name, tier in status["tiers"].items()} == {"priority": 28, "flex": 170}
+    shutil.rmtree("kept")
+    with node("--engine=fake", "--data-dir=backup", "time_scale=20") as url:
+        assert_same_terms(get(f"{url}/status"))
+    assert load_terms("backup/trained_terms.yaml").miss_price == 3
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:

@@ -191,3 +191,15 @@
     replay logs/home/event_log.2.jsonl --policy=ppo_router:x-0-x: ["582 events, the same commands, 5 policy queries"]
   logits: {kept: [106, 1445.667, -27118.687]}
   quotes: {kept: 5.4238}
+0.14.0:
+  commands:
+    ledger audit node: [780 entries, 60040.000000 credits, head 47da8ae1]
+    replay node/event_log.jsonl --policy=./kept: ["1605 events, the same commands, 12 policy queries"]
+    replay logs/node/event_log.2.jsonl --policy=./kept: ["1543 events, the same commands, 25 policy queries"]
+    replay logs/node/event_log.3.jsonl --policy=./kept: ["1734 events, the same commands, 30 policy queries"]
+    replay logs/node/event_log.4.jsonl --policy=./kept: ["2752 events, the same commands, 7 policy queries"]
+    replay logs/pair/event_log.2.jsonl --policy=./kept: ["1728 events, the same commands, 21 policy queries"]
+    replay logs/pair/event_log.5.jsonl --policy=./kept: ["3475 events, the same commands, 6 policy queries"]
+    replay logs/pair/event_log.jsonl --policy=./kept: ["1975 events, the same commands, 10 policy queries"]
+    replay logs/refused.jsonl --policy=./kept: ["271 events, the same commands, 5 policy queries"]
+  logits: {kept: [106, 59.778, -40.607]}

@@ -1,6 +1,7 @@
 """Each environment id keeps its episodes. A change that moves these returns or digests needs a new id."""
 
 import hashlib
+import pickle
 import tarfile
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -11,6 +12,7 @@ import pettingzoo
 import pytest
 
 import wwwserve
+from wwwserve import Policy
 from wwwserve.conf import read_yaml
 from wwwserve.games import GAMES, Game
 
@@ -58,11 +60,11 @@ class Episode:
     seed: int = 0
     episode: int = 0
     is_second: bool = False  # reached by a reset without a seed
-    policy: str | tuple[int, ...] | None = None  # a name, constant levels, or None for random ones
+    policy: str | Policy | tuple[int, ...] | None = None  # a name, a loaded policy, constant levels, or None for random ones
     others: dict[int, str] = field(default_factory=dict)  # the policies of single providers
 
     def actions(self, env):
-        if isinstance(self.policy, str):
+        if not isinstance(self.policy, tuple | None):
             policy = self.policy
             if self.others:
                 others = {provider: wwwserve.load(name, seed=self.seed) for provider, name in self.others.items()}
@@ -335,6 +337,45 @@ def test_episodes_with_a_nodes_forecasts_are_as_in_0_13_0(file, overrides, seed,
     name, market = ("fleet-v0", {}) if file.startswith("twin") else ("market-v4", {"market": "terms.yaml"})
     episode = Episode(name, {"scenario": file, "overrides": overrides, **market}, seed=seed, policy=policy)
     assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
+AS_TRAINED = {"env.limits.as_trained": True}
+OWN_LIMITS = AS_TRAINED | {"env.limits.target_attainment": 0.95, "env.limits.reserve": "formula", "env.limits.headroom": 1.4}
+DIGESTS_OF_0_14_0 = [
+    ("waves.yaml", "terms.yaml", AS_TRAINED, 0, "ppo_router", "8425f51a16248d3b", [4117.33, 2079.68, 26446.28]),
+    ("shop.yaml", "terms.yaml", AS_TRAINED, 1, "ppo_router", "37152f0ade481907", [2673.01, 1316.11, 5839.18]),
+    ("shop.yaml", "terms.yaml", OWN_LIMITS, 2, "ppo_router+formula", "6311684bd56f117b", [2046.65, 1011.56, 6259.99]),
+    ("kept/card.yaml", "node/trained_terms.yaml", {}, 3, "./kept", "8821d386fa2b86b9", [1863.14, 941.73, 6725.58]),
+    ("steady.yaml", "node/trained_terms.yaml", AS_TRAINED, 4, "./kept", "120a0396d48114fb", [3083.63, 1556.91, 7006.68]),
+    ("small.yaml", "terms.yaml", {}, 5, "./kept", "8b024bdb4f2afa9b", [-73.94, -29.05, 284.92]),
+    ("former.yaml", "terms.yaml", {}, 6, "./kept", "2bdabf5a0edbc052", [-65.55, -23.47, 274.29]),
+]
+
+
+@pytest.fixture
+def data_of_0_14_0(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/d03723b/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(("file", "market", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_14_0)
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_14_0")
+def test_policies_served_as_trained_and_logs_of_replicas_play_as_in_0_14_0(file, market, overrides, seed, policy, digest, sums):
+    arguments = {"scenario": file, "market": market, "overrides": overrides}
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_14_0")
+def test_a_pickled_run_and_policy_play_as_in_0_14_0():
+    objects = pickle.loads(Path("objects.pickle").read_bytes())
+    run = objects["run"]
+    assert isinstance(run, wwwserve.RunConfig)
+    assert (run.seed, run.agents.name, run.agents.steps, tuple(run.agents.hidden)) == (14, "mappo", 12345, (24,))
+    episode = Episode(arguments={"scenario": run.env, "market": run.market}, seed=7, policy=objects["policy"])
+    assert digest_and_sums(episode) == ("89bfaca7ff10ad9f", pytest.approx([736.45, 420.75, 8852.79], abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:

@@ -136,7 +136,7 @@ async def assert_sale(nodes, engine, buyer, seller, price):
 @pytest.mark.parametrize(
     "command",
     [
-        *(pytest.param(f"0.{minor}.0", marks=pytest.mark.slow) for minor in range(6, 13)),
+        *(pytest.param(f"0.{minor}.0", marks=pytest.mark.slow) for minor in range(6, 14)),
         LAST_RELEASE,
     ],
     indirect=True,
@@ -154,7 +154,11 @@ async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_ope
 
 @pytest.mark.parametrize(
     ("command", "policy"),
-    [("0.11.0", NEVER), pytest.param("0.12.0", "ppo_router", marks=pytest.mark.slow), ("0.13.0", "ppo_router")],
+    [
+        ("0.11.0", NEVER),
+        *(pytest.param(version, "ppo_router", marks=pytest.mark.slow) for version in ("0.12.0", "0.13.0")),
+        (LAST_RELEASE, "ppo_router"),
+    ],
     indirect=["command"],
 )
 async def test_a_release_with_or_without_a_learned_quote_trades_with_a_node_that_has_one(tmp_path, command, policy):
