@@ -16,6 +16,7 @@ import numpy as np
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.jobs import Job
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
+from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy_warnings import LOGGER
 from wwwserve.conf.validation import warn_once
 
@@ -72,7 +73,7 @@ def _parties_with_ranges(policy: "LoadedPolicy", providers: int) -> list[tuple[s
     parties: dict[tuple[str, int], tuple[str, dict[str, Any], list[int]]] = {}
     for provider in range(providers):
         party = policy.of_provider(provider)
-        card: Any = getattr(party.policy, "card", None)
+        card = card_of(party.policy)
         match card:
             case {"observation": {"ranges": dict()}}:
                 parties.setdefault((party.name, id(card)), (party.name, card, []))[2].append(provider)

@@ -12,6 +12,7 @@ from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS, check_output_file, check_output_folder
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
+from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.registry import sets_prices, total_steps
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import market_of
@@ -363,7 +364,7 @@ def measure_episodes(
             )
         curves.append(metrics.attainment_curve(mine, thresholds, horizon, relative=relative))
         latencies.append(metrics.latencies(mine, horizon))
-    card = getattr(policy.policy, "card", None)
+    card = card_of(policy.policy)
     shares = market.supervisor.shares(market.networks) if getattr(market, "supervisor", None) else {}
     return PolicyResult(
         name=policy.name,

@@ -3,7 +3,7 @@
 import copy
 import warnings
 from collections.abc import Sequence
-from typing import Any, Protocol, Self
+from typing import Any, Protocol, Self, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,6 +23,10 @@ class Policy(Protocol):
     One that releases GPUs has the attribute `observation_version = 3`. Others get version 2, and their commit level 0 becomes 1.
     With `observation_version = 4`, it plays behind a front door with a target for attainment. With 5, it sets prices in the
     open market: its mask has one more entry per level of price, and its action a fourth level.
+
+    These attributes are optional, too: `name`; `attach(market)`, by which an autoscaler gets the batch whose engines it reads;
+    `card`, by which a wrapper passes on that of a trained policy; and `state`, numbers and arrays that a node's event log restores
+    for a replay. Any other `card` or `state` is ignored.
     """
 
     def reset(self, decision_interval_s: float) -> None:
@@ -57,6 +61,14 @@ class Sampling:
 
     def set_seed(self, seed: int | None) -> None:
         self._seed = seed
+
+
+def card_of(policy: Policy) -> dict[str, Any]:
+    """Return the card of a trained policy, or {}. A user's class may mean something else by that name."""
+    match getattr(policy, "card", None):
+        case {"format": _, "observation": {"version": _, "names": _}, "action": {"levels": _}} as card:
+            return cast(dict[str, Any], card)
+    return {}
 
 
 def check_price_level(name: str, levels: Sequence[int], count: int) -> None:

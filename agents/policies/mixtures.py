@@ -1,7 +1,6 @@
 """Assigns policies to a market's providers: one for all, one for each, or a default with overrides."""
 
 import copy
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
@@ -13,7 +12,7 @@ from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, 
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
-from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, check_price_level, head_count, warn_without_market
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, card_of, check_price_level, head_count
 from wwwserve.agents.policies.policy_warnings import LOGGER
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
@@ -26,17 +25,6 @@ from wwwserve.market.quote_function import QuoteFunction
 if TYPE_CHECKING:
     from wwwserve.envs.batch import BatchedMarket
 
-_GIVE_ACCESS_TO_ACT = frozenset({"policy", "player", "player_for", "player_in"})
-_OWN_CALLERS = frozenset({"wwwserve", "live_bridge", "dataclasses"})
-
-
-@dataclass
-class QuoteWarning:
-    """Holds `lacks_market` for an object of a user's class, which is never changed."""
-
-    name: str
-    lacks_market: bool = True
-
 
 @dataclass(frozen=True)
 class LoadedPolicy:
@@ -48,18 +36,6 @@ class LoadedPolicy:
     policy: Policy
     overrides: "Mapping[int, LoadedPolicy]" = field(default_factory=dict)  # provider -> its own policy; see mix_policies
     quote: QuoteFunction = field(default_factory=QuoteFunction)  # used in markets with quotes
-    _warning: QuoteWarning | None = field(default=None, kw_only=True, repr=False, compare=False)
-
-    if not TYPE_CHECKING:  # a type checker would accept any attribute
-
-        def __getattribute__(self, name: str) -> Any:
-            """Warn when a program takes out its own policy without the quote: calls of that policy's `act` cannot be seen."""
-            if name in _GIVE_ACCESS_TO_ACT and (pending := [one for one in self._warnings() if one.lacks_market]):
-                caller = sys._getframe(1).f_globals.get("__name__", "")  # noqa: SLF001 - documented
-                if caller.partition(".")[0] not in _OWN_CALLERS:
-                    for warning in pending:
-                        warn_without_market(warning)
-            return object.__getattribute__(self, name)
 
     @property
     def player(self) -> Policy:
@@ -96,20 +72,22 @@ class LoadedPolicy:
 
     @property
     def uninstalled(self) -> list[Any]:
-        """The policies, or their `QuoteWarning`s, that would warn that no market has their quote."""
-        subclassed = [party for party in self._parties() if isinstance(party, OnnxPolicy) and not _warns_by_itself(party)]
-        return [party for party in (*self._warners(), *subclassed) if party.lacks_market]
+        """The policies that would warn that no market has their quote."""
+        parties: list[Any] = [party for party in self._parties() if isinstance(party, OnnxPolicy) or _warns_by_itself(party)]
+        return [party for party in parties if party.lacks_market]
 
     def expect_market(self, *, expects: bool) -> None:
         """Turn that warning on or off."""
-        for party in self._warners() if expects else self.uninstalled:
+        parties: list[Any] = [*filter(_warns_by_itself, self._parties())] if expects else self.uninstalled
+        for party in parties:
             party.lacks_market = expects
 
     def with_quote(self, name: str, quote: QuoteFunction) -> "LoadedPolicy":
         """Return the same levels with another quote, and warn if they are used without it."""
-        warning = None if all(map(_warns_by_itself, self._parties())) else QuoteWarning(name)
+        if not all(map(_warns_by_itself, self._parties())):  # calls of a user's `act` cannot be seen
+            warn_once(f"{name}: act() alone does not apply the quote; in a loop of your own, call install(env) before env.reset()")
         self.expect_market(expects=True)
-        return replace(self, name=name, quote=quote, _warning=warning)
+        return replace(self, name=name, quote=quote)
 
     def install(self, market: Any) -> None:
         """Prepare a batch or an environment for this policy: who controls each provider, and how it quotes.
@@ -155,7 +133,7 @@ class LoadedPolicy:
     def warn_of_other_market(self, market: "BatchedMarket") -> None:
         """Warn of each trained policy whose task or kind of market was another."""
         for party in self._parties():
-            if isinstance(card := getattr(party, "card", None), Mapping):  # a user's class may mean something else by it
+            if card := card_of(party):
                 task = task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)
                 terms = market_difference(card, market.terms) if hasattr(market, "terms") else None
                 for difference in filter(None, (task, terms)):
@@ -236,12 +214,6 @@ class LoadedPolicy:
         default = self.policy.default.policy if isinstance(self.policy, MixedPolicy) else self.policy
         defaults = [member.policy for member in default.members] if isinstance(default, Lineup) else [default]
         return [*defaults, *(one.policy for one in self.overrides.values())]
-
-    def _warnings(self) -> list[QuoteWarning]:
-        return [one._warning for one in (self, *self.overrides.values()) if one._warning]  # noqa: SLF001 - of this class
-
-    def _warners(self) -> list[Any]:
-        return [*filter(_warns_by_itself, self._parties()), *self._warnings()]
 
     def _seat(self, providers: int) -> None:
         if isinstance(self.policy, Lineup):

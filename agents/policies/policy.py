@@ -19,7 +19,7 @@ from wwwserve.agents.policies.inference import (
     decide_switches,
     draw_stride,
 )
-from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, card_of
 from wwwserve.agents.policies.loading import PolicyLike, as_loaded, load, load_each, load_trained, mix_policies, with_distinct_names
 from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, MixedPolicy, member_seed
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, read_card
@@ -53,6 +53,7 @@ __all__ = [
     "Sampling",
     "UniformPolicy",
     "as_loaded",
+    "card_of",
     "choose_levels",
     "decide_switches",
     "draw_stride",

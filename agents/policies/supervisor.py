@@ -9,7 +9,7 @@ import numpy as np
 from wwwserve.agents.policies.handover import Standby, was_trained_under_limits, why_no_handover
 from wwwserve.agents.policies.inference import OnnxPolicy
 from wwwserve.agents.policies.input_drift import InputDrift
-from wwwserve.agents.policies.interface import Actions, Policy
+from wwwserve.agents.policies.interface import Actions, Policy, card_of
 from wwwserve.agents.policies.registry import advised_reserve
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import COMMIT, middle_price
@@ -86,7 +86,7 @@ class Supervisor:
 
 def _fields_for(policy: Policy, market: "BatchedMarket") -> dict[str, float]:
     """Return the fields of a provider that follow the card of its policy."""
-    card, limits = getattr(policy, "card", None) or {}, market.scenario.limits
+    card, limits = card_of(policy), market.scenario.limits
     advised = advised_reserve(card)
     if advised and limits.reserve and limits.reserve != advised:
         name = getattr(policy, "name", "the policy")

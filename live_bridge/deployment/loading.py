@@ -12,7 +12,7 @@ from live_bridge.errors import UserError
 from live_bridge.scheduler.policy_runner import load_policy, standby_for
 from live_bridge.scheduler.user_quote import import_payment_rule
 from wwwserve.agents.policies.handover import Standby, why_no_handover
-from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.policies.policy import LoadedPolicy, card_of
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
 from wwwserve.market.quote_function import Kind, UserQuote
 
@@ -39,7 +39,7 @@ class Deployment:
     @property
     def quote_ranks_own_engines(self) -> bool:
         """Weights that were learned among peers do not. A fleet keeps the shared weights that it is simulated with."""
-        match getattr(self.policy.policy, "card", None):
+        match card_of(self.policy.policy):
             case {"config": {"env": {"front_door": dict()}}}:
                 return True
         return self.role == "fleet" and self.policy.quote.kind is not Kind.BY_TIER

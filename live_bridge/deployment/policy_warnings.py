@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from live_bridge.config import ELASTIC_POLICY, CapacityOfClass, NodeSettings, advised_policy, default_miss_cost, is_pool, load_terms
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.training_terms import Training, advice_in, training_in, training_of
-from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.policies.policy import LoadedPolicy, card_of
 from wwwserve.agents.policies.registry import FORMULA
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
@@ -45,7 +45,7 @@ def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketC
 
 def _lacks_provider_role(policy: LoadedPolicy, settings: NodeSettings) -> bool:
     """Whether a rule or class that sets prices or releases its GPU is no provider. For a trained policy, its card decides."""
-    if settings.capacity.miss_cost or hasattr(policy.policy, "card"):
+    if settings.capacity.miss_cost or card_of(policy.policy):
         return False
     return policy.observation_version == OPEN_VERSION or (policy.observation_version == 3 and settings.may_release)
 
@@ -56,7 +56,7 @@ def difference_from_training(policy: LoadedPolicy, settings: NodeSettings) -> st
 
 
 def _difference_from_advice(policy: LoadedPolicy, settings: NodeSettings) -> str:
-    advice, capacity = advice_in(getattr(policy.policy, "card", {})), settings.capacity
+    advice, capacity = advice_in(card_of(policy.policy)), settings.capacity
     if advice is None:
         return ""
     if advice.other_policy:
@@ -86,7 +86,7 @@ def _changed_terms(training: Training, settings: NodeSettings, terms: MarketConf
 def _difference_from_terms(policy: LoadedPolicy, settings: NodeSettings) -> str:
     """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree."""
     terms, capacity = load_terms(settings.market), settings.capacity
-    training = _training_to_match(policy.name, training_in(getattr(policy.policy, "card", {})), settings, terms)
+    training = _training_to_match(policy.name, training_in(card_of(policy.policy)), settings, terms)
     if training is None:
         return ""
     notes = []

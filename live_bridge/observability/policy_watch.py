@@ -12,7 +12,7 @@ from live_bridge.observability.metrics import CHOICE_RESULTS, CHOICES, NodeMetri
 from live_bridge.scheduler.policy_runner import PolicyDecision
 from live_bridge.scheduler.view import SchedulerView
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
-from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, OnnxPolicy, RulePolicy
+from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, OnnxPolicy, RulePolicy, card_of
 from wwwserve.market.action import COMMIT, mask_index
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE, START
@@ -64,7 +64,7 @@ class PolicyWatch:
 
     def _follow(self, policy: LoadedPolicy) -> dict[str, Any]:
         """Start again if the policy or its ranges have changed; return its card."""
-        card: dict[str, Any] = getattr(policy.policy, "card", {})
+        card = card_of(policy.policy)
         identity = policy.name, card.get("policy_sha256"), card.get("observation", {}).get("ranges")
         if identity != self._identity:
             self._identity = identity

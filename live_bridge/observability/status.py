@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from live_bridge.former_names import former_arguments
 from live_bridge.observability.day import DayHistory, Money, Totals
 from live_bridge.observability.faults import Faults, NetworkProblems
 from live_bridge.observability.forecasts import Forecasts
@@ -28,6 +27,7 @@ from live_bridge.scheduler.handover import Handover
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.training_terms import RewardWeights, training_in
+from wwwserve.agents.policies.policy import card_of
 from wwwserve.market import membership
 from wwwserve.market.action import ACTION_NAMES, OPEN_ACTION_NAMES, TIER_NAMES
 from wwwserve.market.market_config import MICRO
@@ -219,7 +219,6 @@ def credit_advice(account: str, balances: dict[str, float]) -> str:
 
 
 class NodeStatus:
-    @former_arguments(core="runner", recent="history")
     def __init__(
         self,
         runner: SchedulerRunner,
@@ -468,7 +467,7 @@ class NodeStatus:
         report, totals, trade = self._engines(), self.totals(), self._trade()
         if not report.get("miss_cost") or not trade:
             return None
-        training = training_in(getattr(self._policy_runner.baseline.policy, "card", {}))
+        training = training_in(card_of(self._policy_runner.baseline.policy))
         weights = training.weights if training else RewardWeights()
         weights = weights._replace(gpu_cost=(weights.slo_met + weights.slo_missed) / report["miss_cost"])
         earned, missed = trade["earned"] - trade["spent"] + trade["late_fees"], totals["missed"] + totals["failed"]

@@ -5,19 +5,20 @@ A policy that returns non-finite values, raises or stalls fails no request: the 
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 import numpy as np
 
 from live_bridge.deployment.policy_warnings import difference_from_training as difference_from_training  # noqa: PLC0414 - it was here
 from live_bridge.deployment.user_code import as_config_error, import_user_code
 from wwwserve.agents.policies.handover import HandedOverPolicy, Standby, why_no_handover
-from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, OnnxPolicy, Policy, load
+from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, OnnxPolicy, Policy, card_of, load
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     POLICY_FILE,
@@ -28,7 +29,6 @@ from wwwserve.agents.policies.registry import (
     user_code_of,
 )
 from wwwserve.conf import ConfigError
-from wwwserve.former_names import grown_from
 from wwwserve.market.action import PRICE, head_sizes, level_count, mask_indices
 from wwwserve.market.market_config import MarketConfig
 
@@ -49,7 +49,6 @@ Seen = tuple[np.ndarray, np.ndarray]
 """Observation (engines, size of the policy's version) float32 and action mask (engines, 5 * heads)."""
 
 
-@grown_from(2)
 class PolicyDecision(NamedTuple):
     """A decision: a level for each head; None for the paper's rules, with the reason if the policy has failed."""
 
@@ -108,7 +107,7 @@ class PolicyRunner:
         self._thread = InferenceThread()
 
     def _warn_of_another_task(self) -> None:
-        card = getattr(self.baseline.policy, "card", {})
+        card = card_of(self.baseline.policy)
         if isinstance(card.get("config"), dict) and (difference := task_difference(card, "a live market", low_effort=False)):
             LOG.warning("policy %s %s", self.name, difference)
 
@@ -121,7 +120,8 @@ class PolicyRunner:
             return PolicyDecision(None, None)
         if self._stalled is not None and not self._stalled.done():
             return PolicyDecision(None, "timeout")
-        self.asked = self.loads, getattr(self.baseline.policy, "state", None)
+        state = getattr(self.baseline.policy, "state", None)
+        self.asked = self.loads, state if _is_plain_data(state) else None
         seen = observe()
         asked = self._thread.ask(player_of(self.baseline, seen, self.standby, handed_over), seen)
         done, _ = await asyncio.wait((asked,), timeout=PATIENCE_S)
@@ -169,6 +169,14 @@ class InferenceThread:
                 asked.get_loop().call_soon_threadsafe(_answer, asked, verdict)
             except RuntimeError:  # the event loop is closed: the result is no longer needed
                 return
+
+
+def _is_plain_data(state: object, depth: int = 8) -> bool:
+    """Whether an event log can hold it. A user's class may keep anything under the name `state`."""
+    if type(state) in {list, tuple, deque, dict}:
+        parts = cast(Any, state).items() if isinstance(state, dict) else cast(Any, state)
+        return depth > 0 and all(_is_plain_data(part, depth - 1) for part in parts)
+    return state is None or isinstance(state, int | float | str) or (isinstance(state, np.ndarray) and state.dtype.kind in "biuf")
 
 
 def _answer(asked: "asyncio.Future[PolicyDecision]", verdict: PolicyDecision) -> None:

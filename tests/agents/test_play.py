@@ -1,8 +1,6 @@
 """A loop over the PettingZoo environment reproduces `evaluate`: every policy, in any episode."""
 
-import copy
-import pickle
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 import gymnasium
@@ -13,6 +11,7 @@ import wwwserve
 from wwwserve import market_v1, market_v2
 from wwwserve.agents.evaluation import episodes
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS, trained
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.gym import MarketVectorEnv
 from wwwserve.envs.mixture import Mixture
 
@@ -165,15 +164,35 @@ def test_a_users_object_and_class_stay_unchanged_and_an_installed_one_does_not_w
 
 @pytest.mark.filterwarnings("error::UserWarning")
 @pytest.mark.parametrize("kind", [Idle, Slotted, Subclass])
-def test_a_users_policy_and_each_copy_warn_once_when_taken_without_their_quote(kind: type) -> None:
-    loaded = wwwserve.load(f"{__name__}:{kind.__name__}+examples.own_quote:quote")
-    played(loaded, wwwserve.market_v4.parallel_env("tiny"), 0)
-    mixed = wwwserve.mix_policies(wwwserve.load("random"), {0: copy.deepcopy(loaded)}, 2)
-    for one in mixed, pickle.loads(pickle.dumps(loaded)), replace(loaded, name="renamed"):
-        with pytest.warns(UserWarning, match=r"install\(env\)") as caught:
-            one.policy.reset(20)
-        assert caught[0].filename == __file__
-        one.policy.reset(20)
+def test_loading_a_users_class_with_a_quote_advises_once_to_install_it(kind: type, caplog) -> None:
+    warn_once.cache_clear()
+    for _ in range(2):
+        wwwserve.load(f"{__name__}:{kind.__name__}+examples.own_quote:quote").policy.reset(20)
+    assert caplog.text.count("install(env)") == 1
+
+
+def test_a_provider_env_warns_of_another_market_once_over_seeded_resets(capsys) -> None:
+    env = gymnasium.make("wwwserve/provider-v4", scenario="tiny", others="ppo_general")
+    warned = capsys.readouterr().err
+    for seed in range(2):
+        env.reset(seed=seed)
+    assert "ppo_general: " in warned
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("card", ["A100", 0.5, {"gpu": "A100"}, {"config": "mine", "observation": {"ranges": {}}}])
+def test_a_card_of_a_users_own_is_ignored(card) -> None:
+    class Plain(Idle):
+        def act(self, observation, mask):
+            return mask[:, :15].reshape(-1, 3, 5).argmax(axis=2)
+
+    policy = type("WithCard", (Plain,), {"card": card})()
+    gymnasium.make("wwwserve/provider-v4", scenario="tiny", others=policy).reset(seed=0)
+    served = wwwserve.configure(episodes.Settings, ["env=tiny", "market=open", "env.limits.as_trained=true"], "evaluate")
+    with_card, without = (
+        wwwserve.evaluate(partial(served.batch, record=True), [one], 2, SEED).results[0] for one in (policy, Plain())
+    )
+    assert np.array_equal(with_card.metrics["welfare"], without.metrics["welfare"])
 
 
 @pytest.mark.filterwarnings("error::UserWarning")

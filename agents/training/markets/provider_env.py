@@ -37,6 +37,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
             warn_once(f"wwwserve/provider: provider={provider} is absent from small markets; such episodes are skipped")
         self.others, self.provider, self.render_mode = others, provider, self.market.render_mode
         self._name, self._rivals = agents[provider], self._load(0)
+        self._rivals.warn_of_other_market(self.market.batch)
         self.observation_space, self.action_space = (
             self.market.observation_space(self._name),
             self.market.action_space(self._name),
@@ -47,7 +48,6 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         is_own_front_door = found.dispatch == "front_door" and self.market.batch.scenario.front_door
         if found.name == HINDSIGHT or (found.dispatch != "market" and not is_own_front_door):
             raise PolicyError(f"wwwserve/provider: others={found.name} controls all providers, and none is left to learn")
-        found.warn_of_other_market(self.market.batch)
         found.adapt(self.market.batch.terms)
         if self.market.batch.terms.elastic:
             found.attach(self.market.batch)

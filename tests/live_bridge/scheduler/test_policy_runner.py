@@ -333,3 +333,12 @@ def test_a_policy_is_found_in_the_current_folder(tmp_path: Path, monkeypatch: py
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", [folder for folder in sys.path if folder not in ("", ".")])  # as in an installed command
     assert ask(load_policy("my_own_module:Mine", CONTROL_S, 0).policy, *SEEN).action == (1, 2, 3)
+
+
+@pytest.mark.parametrize(("state", "is_kept"), [((3, {"mean": [0.5]}), True), ({"seen": {1, 2}}, False), (object(), False)])
+def test_the_event_log_gets_a_policys_state_only_if_it_is_plain_data(state, is_kept) -> None:
+    policy = Scripted(lambda: levels(2, 2, 2))
+    policy.state = state
+    runner = runner_with(policy)
+    decided(runner)
+    assert runner.asked[1] is (state if is_kept else None)
