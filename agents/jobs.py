@@ -16,7 +16,6 @@ from multiprocessing import active_children, get_context
 from pathlib import Path
 from typing import Any
 
-from wwwserve import former_names
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.signals import exit_status, interrupt_on_sigterm
@@ -86,6 +85,3 @@ def run_jobs(title: str, jobs: Iterable[Job], workers: int | None = None) -> Non
         raise
     finally:
         pool.shutdown(cancel_futures=True)
-
-
-former_names.restore(__name__)

@@ -5,6 +5,6 @@ A node runs the rules as plain Python, in microseconds; it needs neither numba n
 
 import sys
 
-from live_bridge import compat
+from live_bridge import former_names
 
-sys.meta_path.append(compat.Finder())
+sys.meta_path.insert(0, former_names.LazyFinder())

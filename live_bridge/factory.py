@@ -22,7 +22,6 @@ from live_bridge.engine.monitor import engine_key as engine_key  # noqa: PLC0414
 from live_bridge.engine.monitor import monitor_of as monitor_of  # noqa: PLC0414
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import SettingsError, UnreachableError, UserError
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import ConnectFailed, Limits
@@ -220,6 +219,3 @@ async def close_server(server: HttpServer | None) -> None:
     if server is not None:
         server.close()
         await asyncio.sleep(0)
-
-
-restore_former_names(__name__)

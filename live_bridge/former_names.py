@@ -1,52 +1,51 @@
-"""Names and signatures of earlier releases, which still work and raise DeprecationWarning."""
+"""Names and signatures of earlier releases, which still work and raise DeprecationWarning. wwwserve/former_names.py applies them.
 
-import asyncio
-import logging
+Every import of `live_bridge` loads this module, so it imports little: `--help` and the process guard must stay small.
+"""
+
 import re
 import time
 from collections import namedtuple
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
-from copy import copy
-from dataclasses import replace
-from functools import wraps
+from importlib import import_module
 from pkgutil import resolve_name
-from types import SimpleNamespace
-from typing import Any, TypeVar, cast
+from types import ModuleType, SimpleNamespace
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from live_bridge.errors import UserError
-from live_bridge.scheduler import events as on
-from wwwserve import former_names
-from wwwserve.market.jit import allocate_records
-from wwwserve.market.quotes import QUOTER, REPUTATION
 
-F = TypeVar("F", bound=Callable[..., Any])
-NEWER_TERMS = {
-    "elastic": 0,
-    "observation_version": 2,
-    "payment": None,
-    "miss_price": 2.0,
-    "wait_for_start": 0,
-    "price_levels": None,
-    "markup_s": 70.0,
+_TOOLS = {
+    "cluster": ("cluster_config", "hardware", "local_cluster", "process_guard", "real_engines"),
+    "compare": ("behaviour", "behaviour_plot", "compare_simulator", "metric_diff", "report"),
+    "traffic": ("clients", "load_generator", "node_lag", "replay", "scenario"),
 }
-"""Terms that nodes of earlier releases would refuse as unknown; a roster leaves them out while they have these defaults."""
+_PATHS = {f"tools.{name}": f"tools.{folder}.{name}" for folder, names in _TOOLS.items() for name in names} | {
+    "api.answer_events": "execution.answer_events",
+    "api.models": "peers.models",
+    "api.proxy": "compat.proxy",
+    "api.request": "compat.request",
+    "engine.conversations": "execution.conversations",
+    "peers.fields": "execution.fields",
+    "peers.framing": "execution.framing",
+    "scheduler.periodic": "engine.periodic",
+}
+MOVED = {f"live_bridge.{former}": f"live_bridge.{today}" for former, today in _PATHS.items()}
 
 
-def former_arguments(**names: str) -> Callable[[F], F]:
-    """Let a function also take keyword arguments by their former names: former="current"."""
+class LazyFinder:
+    """Imports wwwserve and gives these tables to its finder, but only once a module in them is imported."""
 
-    def decorate(function: F) -> F:
-        @wraps(function)
-        def call(*args: Any, **keywords: Any) -> Any:
-            for name in keywords.keys() & names.keys():
-                former_names.warn(f"the argument {name} of {function.__qualname__}, now {names[name]},")
-            return function(*args, **{names.get(name, name): value for name, value in keywords.items()})
-
-        return cast(F, call)
-
-    return decorate
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> Any:
+        if name not in FORMER and name not in MOVED:
+            return None
+        shared = import_module("wwwserve.former_names")
+        if name in shared.FORMER or name in shared.MOVED:
+            return None  # that finder has been asked
+        shared.FORMER.update(FORMER)
+        shared.MOVED.update(MOVED)
+        return shared.FINDER.find_spec(name, path, target)
 
 
 class _Late:
@@ -101,7 +100,8 @@ def _delegation_server(
     def now_us() -> int:
         return int(genesis().at_us(time.time()))
 
-    parts = {"runner": core, "identity": identity, "signer": door, "status": node_status, "spawn": asyncio.ensure_future}
+    spawn = resolve_name("asyncio:ensure_future")
+    parts = {"runner": core, "identity": identity, "signer": door, "status": node_status, "spawn": spawn}
     node = _context({}, **parts, directory=None, policy_runner=None, metrics=SimpleNamespace(refused=count))
     wallet = SimpleNamespace(ledger=SimpleNamespace(genesis=_Late(genesis), now_us=now_us), deliver=tell_ledger)
     new(self, node, relay, wallet, SimpleNamespace(own={}))
@@ -131,7 +131,7 @@ def _membership(
         return exchange(peer, least_s)
 
     self._post, self._exchange = post_as_assigned, exchange_plainly
-    self.read_ledger = lambda: read_ledger() if self.wallet else asyncio.sleep(0)
+    self.read_ledger = lambda: read_ledger() if self.wallet else resolve_name("asyncio:sleep")(0)
     self.move_stake = lambda amount_micro: move_stake(amount_micro) if self.wallet else None
     receive = self.receive
 
@@ -181,7 +181,7 @@ def _periodic(new: Any, self: Any, core: Any, policy_runner: Any, engines: Any, 
 
 def _runner(new: Any, self: Any, scheduler: Any, clock: Any, log: Any, metrics: Any, spawn: Any, failed: Any) -> None:
     new(self, scheduler, clock, log, metrics, failed)
-    self._spawn = spawn
+    self._spawn, on = spawn, import_module("live_bridge.scheduler.events")
     self._handlers |= {  # its owner assigns these three parts later
         on.SendOffer: lambda offer: self._spawn(self.trade.offer(offer.request, offer.peer, offer.price_micro)),
         on.AbandonPeer: lambda abandon: self.trade.abandon(abandon.request),
@@ -209,13 +209,13 @@ def _hear(self: Any, message: Any, response: Any) -> None:
 
 def _paid(self: Any, receipt: Any) -> None:
     if receipt.accepted:
-        self._runner.dispatch(on.BalancesUpdated([[receipt.account, *receipt.balances]]))
+        self._runner.dispatch(resolve_name("live_bridge.scheduler.events:BalancesUpdated")([[receipt.account, *receipt.balances]]))
 
 
 def _combined(profile: Any, count: int) -> Any:
     costs = {name: getattr(profile, name) / count for name in ("token_s", "sequence_s", "kv_read_s", "prefill_attention_s")}
     sizes = {name: getattr(profile, name) * count for name in ("kv_blocks", "max_num_seqs", "max_num_batched_tokens")}
-    return replace(profile, **costs, **sizes)
+    return resolve_name("dataclasses:replace")(profile, **costs, **sizes)
 
 
 def _pool_load(self: Any) -> Any:
@@ -242,7 +242,7 @@ async def _launched(settings: Any, client: Any, data_dir: Any) -> Any:
         async with AsyncExitStack() as on_error:
             on_error.push_async_callback(engine.stop)
             await engine.start()
-            await engine.ready(client, launch.start_timeout_s, logging.getLogger("live_bridge.factory").info)
+            await engine.ready(client, launch.start_timeout_s, resolve_name("logging:getLogger")("live_bridge.factory").info)
             on_error.pop_all()
     except processes.LaunchError as error:
         raise UserError(str(error)) from None
@@ -278,7 +278,29 @@ _VLLM = ("vllm:num_requests_running",), ("vllm:num_requests_waiting",), ("vllm:k
 _SGLANG = ("sglang:num_running_reqs",), ("sglang:num_queue_reqs",), ("sglang:token_usage",)
 _DRAINING = property(lambda self: self._status.draining, lambda self, value: setattr(self._status, "draining", value))
 FORMER: dict[str, dict[str, Any]] = {
-    "live_bridge.api.answer_events": {
+    "live_bridge.api.auth": {"read": {"place": "source"}},
+    "live_bridge.engine.adapters": {"EngineLoad": 5},
+    "live_bridge.engine.fake.requests": {"CompletionRequest": 9},
+    "live_bridge.execution.request": {"RequestInfo": 6},
+    "live_bridge.former_names": {
+        "F": "wwwserve.former_names:T",
+        "NEWER_TERMS": "live_bridge.network.roster:NEWER_TERMS",
+        "former_arguments": "wwwserve.former_names:former_arguments",
+        "upgrade_scheduler": "live_bridge.scheduler.early_states:upgrade_scheduler",
+    },
+    "live_bridge.http.types": {"Limits": 7},
+    "live_bridge.ledger.postgres": {"PostgresStore.__init__": {"place": "source"}},
+    "live_bridge.observability.status": {"NodeStatus.__init__": {"core": "runner", "recent": "history"}},
+    "live_bridge.peers.client": {"PeerClient.__init__": {"door": "signer", "guard": "address_policy", "where": "address_of"}},
+    "live_bridge.peers.directory": {"PeerRecord": 15},
+    "live_bridge.scheduler.policy_runner": {"PolicyDecision": 2},
+    "live_bridge.scheduler.replay": {"replay": {"place": "source"}},
+    "live_bridge.scheduler.requests": {"SchedulerConfig": 7},
+    "live_bridge.tools.cluster.cluster_config": {"ClusterConfig": 7},
+    "live_bridge.tools.traffic.replay": {"LiveRun": 5},
+    "live_bridge.tools.traffic.scenario": {"ProviderSpec": 4, "RunResult": 4, "Episode": 11},
+    "live_bridge.trade.asks": {"Offer": 7},
+    "live_bridge.execution.answer_events": {
         "USAGE": re.compile(rb',\s*"usage":\s*\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}'),
         "CHOICE": re.compile(rb'"choices":\s*\[\s*\{(?:\s*"index":\s*([0-9]+))?'),
         "FIRST_CHOICE": b'"choices":[{"index":0,',
@@ -292,7 +314,7 @@ FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.factory": {"LAUNCH_S": 900.0, "launched": _launched},
     "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions, "CompletionsHandler.draining": _DRAINING},
     "live_bridge.peers.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
-    "live_bridge.api.request": {
+    "live_bridge.compat.request": {
         "TOKEN_MARKS": _TOKEN_MARKS,
         "RESPONSES_MARKS": _RESPONSES_MARKS,
         "LONGEST_MARK": _LONGEST_MARK,
@@ -308,6 +330,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "DuelCoordinator.__init__": _duels,
         "DuelRun.__new__": lambda new, cls, first, copy, votes, beside: new(cls, first, copy, votes, beside),
         "DuelRun.beside": property(lambda self: self.tasks),
+        **{name: {"said": "answer"} for name in ("vote_of", "delivery_of")},
     },
     "live_bridge.duels.judge_server": {"JudgeServer.__init__": _judge},
     "live_bridge.engine.metrics": {
@@ -320,7 +343,7 @@ FORMER: dict[str, dict[str, Any]] = {
         **{name: f"live_bridge.network.connector:{name}" for name in ("AGAIN_S", "JOIN_S")},
         "Node.core": property(lambda self: self.runner),
     },
-    "live_bridge.observability.metrics": {"TIERS": "wwwserve.market.action:TIER_NAMES"},
+    "live_bridge.observability.metrics": {"TIERS": "wwwserve.market.action:TIER_NAMES", "GaugeValues": 5},
     "live_bridge.peers.delegation_client": {"DelegationClient.__init__": _delegation_client},
     "live_bridge.peers.delegation_server": {
         **{name: f"live_bridge.trade.sale:{name}" for name in ("HOLD_LEFT_S", "NEVER_US", "UsedEscrows")},
@@ -330,76 +353,30 @@ FORMER: dict[str, dict[str, Any]] = {
         "DelegationServer.draining": _DRAINING,
     },
     "live_bridge.peers.gossip": {"Membership.__init__": _membership, "Membership.hear": _hear, "Membership.paid": _paid},
-    "live_bridge.engine.periodic": {"PeriodicTasks.__init__": _periodic},
+    "live_bridge.engine.periodic": {"PeriodicTasks.__init__": _periodic, "every": {"core": "runner"}},
     "live_bridge.scheduler.runner": {"SchedulerRunner.__init__": _runner},
     "live_bridge.tools.compare.compare_simulator": {
         name: f"live_bridge.tools.traffic.replay:{name}" for name in ("Audit", "model_of", "run_result", "targets_of")
     },
-    "live_bridge.tools.cluster.local_cluster": {"free_ports": "live_bridge.tools.cluster.local_cluster:reserve_ports"},
-    "live_bridge.tools.compare.report": {"HOST": "api.wandb.ai", "has_key": "wwwserve.former_names:has_wandb_key"},
+    "live_bridge.tools.cluster.local_cluster": {
+        "free_ports": "live_bridge.tools.cluster.local_cluster:reserve_ports",
+        "NodeState": 6,
+    },
+    "live_bridge.tools.compare.report": {"HOST": "api.wandb.ai", "has_key": "wwwserve.wandb_mode:has_wandb_key"},
     "live_bridge.tools.local_market": {
-        "MarketRun.__new__": lambda new, cls, episode, members, load, asks, ids: new(cls, episode, members, load, asks, ids, [])
+        "MarketRun.__new__": lambda new, cls, episode, members, load, asks, ids: new(cls, episode, members, load, asks, ids, []),
+        "MarketRun": 5,
     },
 }
 
 
-def upgrade_scheduler(scheduler: Any) -> None:
-    """Give the state of an earlier release the fields that it lacks, with the values of a new scheduler."""
-    world = scheduler.world
-    scheduler.config = type(scheduler.config)(*scheduler.config)
-    new = type(scheduler)(scheduler.config)
-    if not hasattr(world, "quoter"):
-        vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
-    if not hasattr(scheduler, "engines"):
-        scheduler.providers = type(new.providers)(world, scheduler.engine)
-        scheduler.engines, scheduler.guard = scheduler.providers.all, SimpleNamespace(limits=new.guard.limits)
-        scheduler.placement = type(new.placement)(scheduler.providers, new.guard)
-        scheduler.engines[0].answers, scheduler.engines[0].down_since_s = not scheduler.engine.is_down, scheduler._down_since_s
-    pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile), (scheduler.guard.limits, new.guard.limits)]
-    for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
-        pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]
-    pairs += [(engine.node, new.node) for engine in scheduler.engines]
-    pairs += [(engine.row, new.engines[0].row) for engine in scheduler.engines]
-    is_before_targets = not hasattr(scheduler.node, "down")
-    for old, model in pairs:
-        for name in getattr(model, "__slots__", None) or vars(model):
-            if not hasattr(old, name):
-                setattr(old, name, copy(getattr(model, name)))
-    if is_before_targets:
-        _move_into_records(scheduler)
-    if not isinstance(scheduler.guard, type(new.guard)):
-        _replace_guard(scheduler, new.guard)
-
-
-def _replace_guard(scheduler: Any, autoscaler: Any) -> None:
-    """Up to 0.5.0, a ReleaseGuard with ModelFleets stood in the place of the Autoscaler."""
-    fleets = [SimpleNamespace(members=[one.index for one in old.engines], demand=old.record) for old in scheduler.guard.fleets]
-    for fleet in fleets:
-        fleet.demand.peers_share = 0.0
-    for engine in scheduler.engines:
-        engine.node.avoid_until_s = vars(engine).pop("avoid_until_s", 0.0)
-        engine.node.published_cost = engine.row.token_cost
-    vars(autoscaler).update(vars(scheduler.guard), fleets=fleets, able=scheduler.placement._able, _engines=scheduler.engines)
-    scheduler.guard = scheduler.placement.guard = autoscaler
-    autoscaler.regroup()
-
-
-def _move_into_records(scheduler: Any) -> None:
-    """Up to 0.4.0, the guard and the engines kept what the rules of the market now keep in each provider's record."""
-    guard = scheduler.guard
-    guard.fleets = []
-    guard.recent_misses = sum(missed << age for age, missed in enumerate(reversed(vars(guard).pop("_missed", ()))))
-    starts = vars(guard).pop("_starts", {})
-    for engine in scheduler.engines:
-        node, own = engine.node, vars(engine)
-        node.down, node.keep_until_s, node.experience = (
-            int(engine.load.is_down),
-            own.pop("keep_until_s", 0.0),
-            own.pop("experience", 0.0),
-        )
-        recent_s = [*starts.get(engine.index, ())][-len(node.started_s) :]
-        node.starts, node.started_s[: len(recent_s)] = len(recent_s), recent_s
-
-
 def restore_former_names(module: str) -> None:
-    former_names.restore(module, FORMER)
+    import_module("wwwserve.former_names").restore(module, FORMER)
+
+
+def __getattr__(name: str) -> Any:
+    """Restore this module's own former names when one is first used."""
+    if name not in FORMER.get(__name__, ()):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    restore_former_names(__name__)
+    return resolve_name(f"{__name__}:{name}")

@@ -30,7 +30,6 @@ from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.limits import scheduler_config
 from live_bridge.engine.periodic import PeriodicTasks, Round, cancel_all, every, start_rounds
 from live_bridge.errors import UserError
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
@@ -556,6 +555,3 @@ class Node:
     @property
     def genesis(self) -> Genesis:
         return self.connector.wallet.ledger.genesis
-
-
-restore_former_names(__name__)

@@ -10,24 +10,32 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 
 import griffe
 import pytest
 
-from live_bridge import compat
-from live_bridge.former_names import FORMER as FORMER_OF_NODES
-from wwwserve.former_names import FORMER, MOVED
+from live_bridge import former_names as of_nodes
+from wwwserve import former_names
 
 pytestmark = pytest.mark.e2e
 
 ROOT = Path(__file__).parents[1]
 RELEASED = ROOT / "tests" / "released"
 COMMITS = ("2a9b608", "48e6f95", "6e62315", "067561d", "8ddb45e")
-LATER = ("5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b")
+LATER = ("5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b", "d03723b")
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
-MOVED_IN_NODES = {"live_bridge.api.models": "live_bridge.peers.models", "live_bridge.api.request": "live_bridge.execution.job"}
+MOVED = former_names.MOVED | of_nodes.MOVED
+FORMER = {
+    f"{module}.{name}": entry
+    for table in (former_names, of_nodes)
+    for module, names in table.FORMER.items()
+    for name, entry in names.items()
+}
+RENAMED = {name: [*entry, *entry.values()] for name, entry in FORMER.items() if isinstance(entry, dict) and "NAMES" not in name}
+"""By function: the former and current names of its renamed parameters."""
 KNOWN_OF_0_1_0 = {
     # griffe cannot see that these work: they are callable as before, or the former constructor's owner assigns them
     "live_bridge.config.Objectives",
@@ -52,7 +60,7 @@ INTERNAL_SINCE_0_5_0 = (
     *(f"live_bridge.engine.controller.EngineController.{name}:" for name in ("last_start", "last_stop", "listed_s", "running_s")),
     *("live_bridge.engine.fleet.Fleet:", "live_bridge.config.PROVIDER_LIMITS:"),
     *(f"live_bridge.engine.{name}:" for name in ("pool.EnginePool.reassign", "pool.EnginePool.take_over", "monitor.Job")),
-    *(f"live_bridge.api.request.InFlightRequest.{name}:" for name in ("error_event", "refusals", "take_assignment")),
+    *(f"live_bridge.compat.request.InFlightRequest.{name}:" for name in ("error_event", "refusals", "take_assignment")),
     *(
         f"live_bridge.execution.job.InFlightRequest.__init__: Parameter was removed: [positional or keyword] {name}:"
         for name in (
@@ -82,16 +90,14 @@ class Outline(ast.NodeTransformer):
 def sources(root: Path) -> Sources:
     folders = [*(root / name for name in PACKAGES), *(root / "wwwserve").glob("*/")]  # rglob does not follow links
     files = sorted({file for folder in folders for file in folder.rglob("*.py")})
-    imported_as = {f"live_bridge/compat/{file.name}": f"{name.replace('.', '/')}.py" for name, file in compat.FILES.items()}
-    texts = {file.relative_to(root).as_posix(): file.read_text("utf-8") for file in files}
-    return {imported_as.get(name, name): text for name, text in texts.items()}
+    return {file.relative_to(root).as_posix(): file.read_text("utf-8") for file in files}
 
 
 def snapshot(commit: str) -> Sources:
     """Give the modules that have moved their names of today; test_former_names.py imports them by the former ones."""
     text = lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()).decode()
     text = re.sub(
-        r"(wwwserve\.envs|wwwserve\.agents\.training|live_bridge\.tools)\.\w+", lambda name: MOVED.get(name[0], name[0]), text
+        r"(wwwserve\.envs|wwwserve\.agents\.training|live_bridge\.\w+)\.\w+", lambda name: MOVED.get(name[0], name[0]), text
     )
     paths = {f"{old.replace('.', '/')}.py": f"{new.replace('.', '/')}.py" for old, new in MOVED.items()}
     paths["wwwserve/envs/render.py"] = "wwwserve/envs/render/__init__.py"
@@ -121,8 +127,8 @@ def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
     follow_moves(versions[0][1], versions[1][1])
     changes = [change for pair in zip(*versions, strict=True) for change in griffe.find_breaking_changes(*pair)]
     changes = [change for change in changes if change.kind not in VALUES and not is_still_assigned(change.obj, new, folder)]
-    restored = {f"{module}.{name}" for module, names in (FORMER | FORMER_OF_NODES).items() for name in names}
-    restored |= {name.replace(today, former) for name in restored for former, today in MOVED_IN_NODES.items()}
+    restored = FORMER.keys() - RENAMED.keys()
+    restored |= {name.replace("execution.job", "compat.request") for name in restored}
     restored |= {change.obj.path for change in changes if change.obj.inherited and change.obj.target_path in restored}
     changes = [change for change in changes if change.obj.path not in restored and not is_renamed_or_private(change)]
     tuples = [change for pair in zip(*versions, strict=True) for change in changed_tuples(*pair)]
@@ -153,10 +159,9 @@ def changed_tuples(old: griffe.Object, new: griffe.Object) -> Iterator[str]:
                 yield f"{member.path}: returns {today.returns}, and returned {member.returns}"
         elif member.is_class and "NamedTuple" in map(str, member.bases):
             before, now = fields(member), fields(today)
-            grown = re.search(r"grown_from\((\d+)\)", " ".join(str(one.value) for one in today.decorators))
             if any(field in now and now.index(field) != index for index, field in enumerate(before)):
                 yield f"{member.path}: fields have moved from {before} to {now}; put new fields into a dataclass"
-            elif not (int(grown[1]) if grown else len(now)) <= len(before) <= len(now):
+            elif not FORMER.get(today.canonical_path, len(now)) <= len(before) <= len(now):
                 yield f"{member.path}: had {len(before)} fields, and has {len(now)}; put new fields into a dataclass"
         elif member.is_module or member.is_class:
             yield from changed_tuples(member, today)
@@ -178,12 +183,12 @@ def returned_elements(function: griffe.Function) -> list[ast.expr]:
 
 
 def is_renamed_or_private(change: griffe.Breakage) -> bool:
-    """`former_arguments` keeps a parameter's former name, and a field with an underscore is not promised."""
+    """`FORMER` keeps a parameter's former name, and a field with an underscore is not promised."""
     if change.kind not in {griffe.BreakageKind.PARAMETER_REMOVED, griffe.BreakageKind.PARAMETER_ADDED_REQUIRED}:
         return False
-    name, decorators = (change.old_value or change.new_value).name, "\n".join(str(one.value) for one in change.obj.decorators)
+    name = (change.old_value or change.new_value).name
     is_private = change.kind is griffe.BreakageKind.PARAMETER_REMOVED and name.startswith("_")
-    return is_private or re.search(rf"former_arguments\(.*\b{name}\b", decorators) is not None
+    return is_private or name in RENAMED.get(change.obj.path, ())
 
 
 def is_still_assigned(member: griffe.Object, new: Sources, folder: Path) -> bool:
@@ -219,36 +224,38 @@ def test_the_documented_names_of_a_later_release_are_called_as_before(tmp_path: 
 
 
 def test_no_tuple_grows_by_means_of_grown_from_after_0_5_0() -> None:
-    def grown(files: Sources) -> set[tuple[str, int]]:
-        nodes = [node for text in files.values() if "@grown_from" in text for node in ast.parse(text).body]
-        classes = [node for node in nodes if ast.unparse(node).startswith("@grown_from")]
-        return {(kind.name, sum(isinstance(line, ast.AnnAssign) for line in kind.body)) for kind in classes}
+    listed = [name.rpartition(".") for name, entry in FORMER.items() if isinstance(entry, int)]
+    today = {
+        (name, len(kind._fields)) for module, _, name in listed if isinstance(kind := getattr(import_module(module), name), type)
+    }
+    nodes = [node for text in snapshot("8ddb45e").values() if "@grown_from" in text for node in ast.parse(text).body]
+    classes = [node for node in nodes if ast.unparse(node).startswith("@grown_from")]
+    released = {(kind.name, sum(isinstance(line, ast.AnnAssign) for line in kind.body)) for kind in classes}
+    assert today == released != set(), "put new fields into a dataclass"
 
-    assert grown(sources(ROOT)) == grown(snapshot("8ddb45e")) != set(), "put new fields into a dataclass"
 
-
-def test_the_comparison_finds_tuples_that_no_longer_unpack(tmp_path: Path) -> None:
+def test_the_comparison_finds_tuples_that_no_longer_unpack(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setitem(FORMER, "wwwserve.Listed", 1)
+    monkeypatch.setitem(FORMER, "wwwserve.ListedTooLate", 2)
     old = """
 class Grown(NamedTuple): a: int
-class Decorated(NamedTuple): a: int
-class DecoratedTooLate(NamedTuple): a: int
+class Listed(NamedTuple): a: int
+class ListedTooLate(NamedTuple): a: int
 class Swapped(NamedTuple): a: int; b: int
 class NoTuple(NamedTuple): a: int
 def longer() -> tuple[int, int]: pass
 """
     new = """
 class Grown(NamedTuple): a: int; b: int = 0
-@grown_from(1)
-class Decorated(NamedTuple): a: int; b: int = 0
-@grown_from(2)
-class DecoratedTooLate(NamedTuple): a: int; b: int = 0; c: int = 0
+class Listed(NamedTuple): a: int; b: int = 0
+class ListedTooLate(NamedTuple): a: int; b: int = 0; c: int = 0
 class Swapped(NamedTuple): b: int; a: int
 class NoTuple(Other): a: int
 def longer() -> tuple[int, int, int]: pass
 """
     changes = breaks(*({"wwwserve/__init__.py": text, "live_bridge/__init__.py": ""} for text in (old, new)), tmp_path)
     names = {change.partition(":")[0].removeprefix("wwwserve.") for change in changes}
-    assert names == {"Grown", "DecoratedTooLate", "Swapped", "NoTuple", "longer"}
+    assert names == {"Grown", "ListedTooLate", "Swapped", "NoTuple", "longer"}
 
 
 if __name__ == "__main__":

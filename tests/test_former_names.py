@@ -164,3 +164,32 @@ for name in sys.argv[1:]:
     assert name.startswith("live_bridge") or import_module(name.removeprefix("wwwserve.")) is module, name
 """
     python(tmp_path, "-c", program, *names)
+
+
+WITH_EMPTY_TABLES = """
+import asyncio, sys
+from unittest.mock import Mock
+import live_bridge, wwwserve
+
+for tables in wwwserve.former_names, live_bridge.former_names:
+    tables.FORMER.clear()
+    tables.MOVED.clear()
+from live_bridge.config import node_settings
+from live_bridge.node import Node
+
+run = wwwserve.configure(wwwserve.RunConfig, sys.argv[1:])
+policy = wwwserve.train(run).policy
+settings = node_settings(None, {"engine.kind": "fake", "policy": str(policy), "data_dir": "data", "listen": "127.0.0.1:0"})
+node = Node(settings, Mock())
+node._stop.set()
+asyncio.run(node._run())
+print(node.engine_url, hasattr(Node, "core"))
+"""
+
+
+@pytest.mark.e2e
+def test_a_training_and_a_node_work_without_the_tables(tmp_path: Path) -> None:
+    tiny = "env=tiny", "tracking=none", "agents.steps=2000", "quote_search.share=0", "eval_seeds=2"
+    engine_url, has_former_name = python(tmp_path, "-c", WITH_EMPTY_TABLES, *tiny).splitlines()[-1].split()
+    assert engine_url.startswith("http://127.0.0.1:")
+    assert has_former_name == "False"

@@ -9,6 +9,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+from wwwserve import former_names
 from wwwserve.games import GAMES
 
 if TYPE_CHECKING:
@@ -67,6 +68,8 @@ def __getattr__(name: str) -> Any:
 def __dir__() -> list[str]:
     return sorted({*globals(), *_HOMES})
 
+
+former_names.FINDER.install()
 
 # A process that a notebook starts inherits its backend, and matplotlib cannot be imported where that is not installed.
 for _word, _package in {"inline": "matplotlib_inline", "ipympl": "ipympl", "widget": "ipympl"}.items():

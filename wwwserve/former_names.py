@@ -4,28 +4,23 @@ Modules: `envs`, `agents`, `conf`, `market` and `train` are the former names of 
 module. A module of the user's own or of another package wins: only when nobody else has one is ours given (`setup.py` installs the
 finder that asks), or when the folder itself was imported, with a checkout as the working directory.
 
-Members: those in `FORMER` still work and raise DeprecationWarning. A module that had some ends with `restore(__name__)`.
-Tuples: a NamedTuple that gained fields up to 0.5.0 is decorated with `grown_from`. No released tuple may grow again.
-Stored data: the functions at the end give states, runs and benchmark entries what their release lacked.
+Members: those in `FORMER` still work and raise DeprecationWarning. `FINDER` applies that table to each module that it names, once
+that has been loaded, so no module of today knows of it. No released tuple may grow again.
 """
 
 import dis
 import inspect
-import netrc
 import sys
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from functools import wraps
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder, SourceLoader
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec, spec_from_loader
-from pathlib import Path
 from pkgutil import resolve_name
 from types import CodeType, ModuleType
-from typing import Any, TypeVar
-from urllib.parse import urlsplit
+from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
 TOP = {"agents": "wwwserve.agents", "conf": "wwwserve.conf", "market": "wwwserve.market", "train": "wwwserve.agents.training.run"}
@@ -54,28 +49,17 @@ ENV_FOLDERS = {
 """Modules that stood in envs/wwwserve itself up to 0.9.0."""
 MOVED |= {f"wwwserve.envs.{name}": f"wwwserve.envs.{folder}.{name}" for folder, names in ENV_FOLDERS.items() for name in names}
 MOVED["wwwserve.envs.render_image"] = "wwwserve.envs.render.image"
-SUBFOLDERS: dict[str, dict[str, tuple[str, ...]]] = {
-    "wwwserve.agents.training": {
-        "algorithms": ("advantages", "imitation", "independent", "league", "learners", "loop", "mappo", "ppo", "quote_search"),
-        "config": ("derived_defaults", "run_config", "run_settings", "settings"),
-        "markets": ("batches", "drawn_markets", "provider_env", "provider_teacher", "shaped_reward"),
-        "nn": ("fleet_view", "levels", "tanh", "view", "whitening"),
-        "reporting": ("advice", "baselines", "commands", "curve", "outputs", "tracker", "tracking", "tracking_wandb"),
-        "stored": ("former_defaults", "inputs", "readings", "resume", "run_state"),
-    },
-    "live_bridge.tools": {
-        "cluster": ("cluster_config", "hardware", "local_cluster", "process_guard", "real_engines"),
-        "compare": ("behaviour", "behaviour_plot", "compare_simulator", "metric_diff", "report"),
-        "traffic": ("clients", "load_generator", "node_lag", "replay", "scenario"),
-    },
+TRAINING_FOLDERS = {
+    "algorithms": ("advantages", "imitation", "independent", "league", "learners", "loop", "mappo", "ppo", "quote_search"),
+    "config": ("derived_defaults", "run_config", "run_settings", "settings"),
+    "markets": ("batches", "drawn_markets", "provider_env", "provider_teacher", "shaped_reward"),
+    "nn": ("fleet_view", "levels", "tanh", "view", "whitening"),
+    "reporting": ("advice", "baselines", "commands", "curve", "outputs", "tracker", "tracking", "tracking_wandb"),
+    "stored": ("former_defaults", "inputs", "readings", "resume", "run_state"),
 }
-"""Modules that stood in these packages themselves up to 0.13.0."""
-MOVED |= {
-    f"{package}.{name}": f"{package}.{folder}.{name}"
-    for package, folders in SUBFOLDERS.items()
-    for folder, names in folders.items()
-    for name in names
-}
+"""Modules that stood in agents/training itself up to 0.13.0."""
+_TRAINING = "wwwserve.agents.training"
+MOVED |= {f"{_TRAINING}.{name}": f"{_TRAINING}.{folder}.{name}" for folder, names in TRAINING_FOLDERS.items() for name in names}
 
 
 def new_name(name: str) -> str:
@@ -103,8 +87,23 @@ def moved_in_envs(name: str) -> ModuleType:
     return moved_in("wwwserve.envs", name)
 
 
+class _Restoring:
+    """Stands in for a module's own loader until the module is run, and then restores its former names."""
+
+    def __init__(self, loader: Loader) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: Any) -> None:
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        restore(module.__name__)
+
+
 class FormerNames(MetaPathFinder, Loader):
-    """Finds modules inside packages that were imported under their former names, and gives those of today."""
+    """Gives today's modules for their former names, and has `FORMER` applied to those that it names."""
 
     def __init__(self) -> None:
         self.imported: set[str] = set()
@@ -118,8 +117,14 @@ class FormerNames(MetaPathFinder, Loader):
         owner = sys.modules.get(fullname.partition(".")[0])
         return self.spec(fullname) if getattr(owner, "__file__", None) is None else None
 
-    def find_spec(self, fullname: str, _path: Sequence[str] | None, _target: ModuleType | None = None) -> ModuleSpec | None:
+    def find_spec(self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
         """Leave alone what is not ours."""
+        if fullname in FORMER:
+            later = sys.meta_path[sys.meta_path.index(self) + 1 :]
+            spec = next(filter(None, (finder.find_spec(fullname, path, target) for finder in later)), None)
+            if spec is not None and spec.loader is not None:
+                spec.loader = cast(Loader, _Restoring(spec.loader))
+            return spec
         top, _, rest = fullname.partition(".")
         is_former = fullname in MOVED if top in {"wwwserve", "live_bridge"} else rest and top in self.imported
         return self.spec(fullname) if is_former else None
@@ -137,7 +142,6 @@ class FormerNames(MetaPathFinder, Loader):
         """Let a former name mean today's module, and the names inside it those of today."""
         if "." not in name:
             self.imported.add(name)
-        self.install()
         if name != "envs":
             sys.modules[name] = import_module(new_name(name))
         if name == "agents":
@@ -146,7 +150,7 @@ class FormerNames(MetaPathFinder, Loader):
     def get_code(self, fullname: str) -> CodeType | None:
         """Return what `python -m` runs."""
         found = find_spec(new_name(fullname))
-        return found.loader.get_code(found.name) if found and isinstance(found.loader, SourceLoader) else None
+        return cast(SourceLoader, found.loader).get_code(found.name) if found and found.loader else None
 
 
 FINDER = FormerNames()
@@ -154,6 +158,21 @@ FINDER = FormerNames()
 
 def warn(what: str) -> None:
     warnings.warn(f"{what} is deprecated; see CHANGELOG.md", DeprecationWarning, stacklevel=3)
+
+
+def former_arguments(**names: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
+    """Let a function also take keyword arguments by their former names: former="current"."""
+
+    def decorate(function: Callable[..., T]) -> Callable[..., T]:
+        @wraps(function)
+        def call(*args: Any, **keywords: Any) -> T:
+            for name in keywords.keys() & names.keys():
+                warn(f"the argument {name} of {function.__qualname__}, now {names[name]},")
+            return function(*args, **{names.get(name, name): value for name, value in keywords.items()})
+
+        return call
+
+    return decorate
 
 
 def grown_from(length: int) -> Callable[[T], T]:
@@ -191,18 +210,9 @@ def grown_from(length: int) -> Callable[[T], T]:
     return decorate
 
 
-def has_wandb_key(environment: Mapping[str, str]) -> bool:
-    keys = [environment.get("WANDB_API_KEY"), environment.get("WANDB_IDENTITY_TOKEN_FILE")]
-    host = urlsplit(environment.get("WANDB_BASE_URL") or "https://api.wandb.ai").netloc
-    home = Path(environment.get("HOME") or Path.home())
-    for file in [Path(environment["NETRC"])] if environment.get("NETRC") else [home / ".netrc", home / "_netrc"]:
-        with suppress(OSError, netrc.NetrcParseError):
-            keys += (netrc.netrc(file).authenticators(host) or ())[2:]
-    return any(keys)
-
-
 def _choose_mode(_new: object, wanted: str, environment: Mapping[str, str]) -> str:
     from wwwserve.conf import ConfigError
+    from wwwserve.wandb_mode import has_wandb_key
 
     if wanted == "auto":
         return "online" if has_wandb_key(environment) else "offline"
@@ -230,20 +240,30 @@ FORMER: dict[str, dict[str, Any]] = {
         name: f"wwwserve.agents.training.nn.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")
     },
     "wwwserve.agents.training.run": {
-        "BEFORE": "wwwserve.former_names:BEFORE",
+        "BEFORE": "wwwserve.agents.training.stored.resume:BEFORE",
         "CURVE_BASELINES": "wwwserve.agents.training.learning:CURVE_BASELINES",
         "learn_export_evaluate": "wwwserve.agents.training.stages:learn_export_evaluate",
         "learner_of": "wwwserve.agents.training.algorithms.learners:learner_of",
         "ELASTIC_BASELINES": "wwwserve.agents.training.config.run_config:ELASTIC_BASELINES",
         **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "resumed")},
     },
-    "wwwserve.agents.training.reporting.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
+    "wwwserve.agents.training.reporting.tracking_wandb": {
+        "has_key": "wwwserve.wandb_mode:has_wandb_key",
+        "choose_mode": _choose_mode,
+    },
     "wwwserve.envs.demand.workload": {"toggle_burst": _toggle_burst},
+    "wwwserve.envs.render.snapshot": {"Snapshot": 14},
+    "wwwserve.former_names": {
+        "BEFORE": "wwwserve.agents.training.stored.resume:BEFORE",
+        "has_wandb_key": "wwwserve.wandb_mode:has_wandb_key",
+        "upgrade_state": "wwwserve.envs.batch:upgrade_state",
+        "without_unused": "wwwserve.agents.fingerprint:without_unused",
+    },
     "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
     "wwwserve.market.tables": {name: f"wwwserve.market.numba_types:{name}" for name in ("TableType", "WorldType")},
 }
-"""By module and name: a removed value or method, or "module:name" where it is today. For a function that still exists: an adapter,
-which takes that function and the former arguments."""
+"""By module and name: a removed value or method, or "module:name" where it is today. For a name that still exists: the first
+released length of a tuple, the renamed arguments of a function, or an adapter that takes the function and its former arguments."""
 
 
 def restore(module_name: str, former: Mapping[str, Mapping[str, Any]] = FORMER) -> None:
@@ -251,8 +271,8 @@ def restore(module_name: str, former: Mapping[str, Mapping[str, Any]] = FORMER) 
     for path, value in entries.items():
         kind, _, name = path.rpartition(".")
         owner = getattr(module, kind) if kind else module
-        if hasattr(owner, name):
-            setattr(owner, name, _either_signature(path, getattr(owner, name), value))
+        if hasattr(owner, name) if kind else name in vars(module):
+            setattr(owner, name, _as_released(path, getattr(owner, name), value))
         elif kind:
             setattr(owner, name, _removed_member(path, value))
 
@@ -260,9 +280,16 @@ def restore(module_name: str, former: Mapping[str, Mapping[str, Any]] = FORMER) 
         if name not in entries:
             raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
         warn(f"{module_name}.{name}")
-        return resolve_name(entries[name]) if isinstance(entries[name], str) and ":" in entries[name] else entries[name]
+        value = entries[name]
+        return resolve_name(value) if isinstance(value, str) and ":" in value else value
 
     vars(module)["__getattr__"] = removed
+
+
+def _as_released(path: str, today: Any, entry: Any) -> Any:
+    if isinstance(entry, int):
+        return grown_from(entry)(today)
+    return former_arguments(**entry)(today) if isinstance(entry, dict) else _either_signature(path, today, entry)
 
 
 def _removed_member(path: str, member: Any) -> property:
@@ -292,67 +319,4 @@ def _takes(function: Callable[..., Any], args: tuple[Any, ...], keywords: dict[s
     return True
 
 
-BEFORE = {
-    "agents": {"copies": 1, "whiten": False},
-    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
-}
-"""Settings that earlier versions did not have, and the values that do what those did."""
-_UNUSED: dict[str, tuple[object, ...]] = {
-    **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
-    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation", "trace_format"), (None,)),
-    "quote_timeout_s": (0.25,),
-    "superseded_by": (None, "waves"),
-    "date_order": (None,),
-    "round_robin": (False,),
-    "engine_model": (1,),
-    "weight": (1,),
-    **dict.fromkeys(("wave", "front_door", "draw", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
-    **dict.fromkeys(("peer_weight", "balance", "balance_scenarios", "independent"), (0,)),
-    "elastic": (0,),
-    "observation_version": (2,),
-    "gpu_cost": (400,),
-    "gpu_cost_spread": (1,),
-    "releasable": (1,),
-    **dict.fromkeys(("payment", "model", "models", "policy_class", "heads", "fixed_levels", "entries"), (None,)),
-    "miss_price": (2,),
-    "wait_for_start": (0,),
-    **dict.fromkeys(("engine_slowdown", "engine_slowdown_spread"), (1,)),
-    **dict.fromkeys(("max_in_flight", "buyers", "price_levels", "recorded", "choice"), (None,)),
-    "markup_s": (70,),
-    "activation": ("tanh",),
-    "target_kl": (None,),
-    "deterministic": (False,),
-    "masked": (False,),
-    "as_trained": (False,),
-    "reserve": ("formula",),
-    "make_or_buy": (None,),
-    "size_estimator": (None,),
-    "sends_max_tokens": (True,),
-    **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format", "format"), (None,)),
-}
-UNUSED_IN_0_8 = _UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}
-"""The digests of 0.9.0 include these two defaults, and those of 0.8.0 do not."""
-
-
-def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = _UNUSED) -> Any:
-    """Drop the settings that earlier releases lacked where they change nothing, so that their benchmark entries stay valid."""
-    if isinstance(values, dict):
-        return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
-    return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
-
-
-def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, Any]:
-    """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
-    import numpy as np
-
-    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet", "answers")} | saved
-    for name in state.keys() & current.keys():
-        old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
-        if old.dtype.names and old.dtype != table.dtype and set(old.dtype.names) <= set(table.dtype.names or ()):
-            for field in old.dtype.names:
-                if field == "weights":  # a quote has gained some
-                    table[field][:, : old[field].shape[1]] = old[field]
-                else:
-                    table[field] = old[field]
-            state[name] = table
-    return state
+restore(__name__)  # no finder was there to load this module

@@ -1,19 +1,20 @@
 """Where a run of Weights & Biases goes: as wandb has resolved it from its variables, files and log-in, and never with a prompt."""
 
+import netrc
 import os
 import shlex
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import wandb
 import wandb.errors
 
 from wwwserve.conf import ConfigError
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import has_wandb_key
 
 FINISH_TIMEOUT_S = 60.0
 """By default, wandb waits forever for a server that has become unreachable."""
@@ -87,6 +88,16 @@ def choose_mode(wanted: str = "auto") -> str:
         return "offline"
     way_out = "run `wandb login`, set WANDB_API_KEY, or take tracking.mode=offline"
     raise ConfigError(f"conf/tracking/wandb.yaml: mode is {wanted}, and there is no API key; {way_out}")
+
+
+def has_wandb_key(environment: Mapping[str, str]) -> bool:
+    keys = [environment.get("WANDB_API_KEY"), environment.get("WANDB_IDENTITY_TOKEN_FILE")]
+    host = urlsplit(environment.get("WANDB_BASE_URL") or "https://api.wandb.ai").netloc
+    home = Path(environment.get("HOME") or Path.home())
+    for file in [Path(environment["NETRC"])] if environment.get("NETRC") else [home / ".netrc", home / "_netrc"]:
+        with suppress(OSError, netrc.NetrcParseError):
+            keys += (netrc.netrc(file).authenticators(host) or ())[2:]
+    return any(keys)
 
 
 def _may_go_online(wanted: str) -> bool:

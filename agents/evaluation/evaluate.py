@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episode_tables import TableRecorder, write_tables
@@ -204,8 +203,6 @@ def _run(settings: Settings) -> None:
         record_gif(settings, _load(settings.policy_names[0], settings), settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")
 
-
-former_names.restore(__name__)
 
 if __name__ == "__main__":
     sys.exit(main(sys.argv[1:]))

@@ -15,7 +15,6 @@ from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 from rich.table import Table
 from rich.text import Text
 
-from wwwserve import former_names
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.statistics import Estimate
@@ -438,6 +437,3 @@ def rounded(found: Any) -> list[float] | None:
 
 def _plain(values: Array) -> list[float | None]:
     return [float(value) if math.isfinite(value) else None for value in values]
-
-
-former_names.restore(__name__)

@@ -31,7 +31,6 @@ from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.torch_layers import MlpExtractor
 from stable_baselines3.common.vec_env import VecNormalize
 
-from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations
@@ -608,6 +607,3 @@ def _strip(model: onnx.ModelProto) -> None:
     for part in (model, graph, *graph.node, *graph.input, *graph.output, *graph.initializer, *graph.value_info):
         part.ClearField("metadata_props")
         part.ClearField("doc_string")
-
-
-former_names.restore(__name__)

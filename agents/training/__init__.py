@@ -5,4 +5,3 @@ from functools import partial
 from wwwserve import former_names
 
 __getattr__ = partial(former_names.moved_in, "wwwserve.agents.training")
-former_names.FINDER.install()

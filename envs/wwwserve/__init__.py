@@ -3,4 +3,3 @@
 from wwwserve import former_names
 
 __getattr__ = former_names.moved_in_envs
-former_names.FINDER.install()

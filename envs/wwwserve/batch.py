@@ -26,7 +26,6 @@ from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STAT
 from wwwserve.envs.sim.step import PARTS, step_networks
 from wwwserve.envs.user_functions import compiled_address
 from wwwserve.envs.warm_up import WARM_UP, announce_compilation
-from wwwserve.former_names import upgrade_state
 from wwwserve.market.action import ACTION_NAMES, by_head, first_illegal_action, replace_masked
 from wwwserve.market.jit import COMPILED, copy_into, to_array
 from wwwserve.market.jit import compiled as compile_rule
@@ -618,3 +617,18 @@ def _revive(
     batch.supervisor = supervisor
     batch.needs_seed = True
     return batch
+
+
+def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, Any]:
+    """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
+    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet", "answers")} | saved
+    for name in state.keys() & current.keys():
+        old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
+        if old.dtype.names and old.dtype != table.dtype and set(old.dtype.names) <= set(table.dtype.names or ()):
+            for field in old.dtype.names:
+                if field == "weights":  # a quote has gained some
+                    table[field][:, : old[field].shape[1]] = old[field]
+                else:
+                    table[field] = old[field]
+            state[name] = table
+    return state

@@ -19,7 +19,6 @@ from typing import NamedTuple
 
 import orjson
 
-from live_bridge.former_names import former_arguments
 from live_bridge.http.types import JSON, Headers
 from live_bridge.stored_settings import command_settings
 from live_bridge.token_bucket import WINDOW_S, TokenBucket
@@ -175,7 +174,6 @@ class ApiKeys:
         return former.tokens
 
 
-@former_arguments(place="source")
 def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[ApiKey]:
     """Parse lines of `SHA-256 name requests-per-minute expiry [tokens-per-minute [service-tier]]`; # starts a comment.
 

@@ -36,7 +36,6 @@ from live_bridge.execution.retry import RetryBudget as RetryBudget  # noqa: PLC0
 from live_bridge.execution.retry import best_error
 from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, log_ids, send_error
 from live_bridge.http.types import Request
 from live_bridge.observability.metrics import KEPT, Usage
@@ -419,6 +418,3 @@ class CompletionsHandler:
         is_uncounted = job.may_hide_tokens and job.attempt.counted_after is None and not job.attempt.is_served
         tokens = 1 if is_uncounted else math.ceil(self.sizer.streamed_tokens(job) / job.facts.choices)
         return not meets_token_objectives(ttft_s, latency_s, tokens, config.ttft_s[tier], config.tpot_s[tier])
-
-
-restore_former_names(__name__)

@@ -8,7 +8,6 @@ from live_bridge.execution.attempt import INTERRUPTED, REJECTED, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import PATHS, estimate_prompt, read_object, whole_number, write_object
 from live_bridge.execution.writers import ResponseWriter
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers
 
 SIMPLE = frozenset(
@@ -116,6 +115,3 @@ class ResumableWriter:
         job.facts = self._facts
         first = next((attempt for attempt in job.attempts if attempt.is_answered), job.attempt)
         job.attempt = replace(job.attempt, tokens=self._before + job.tokens, first_s=first.first_s)
-
-
-restore_former_names(__name__)

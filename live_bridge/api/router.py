@@ -17,7 +17,6 @@ from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
 from live_bridge.execution.request import MESSAGES, PATHS
 from live_bridge.factory import LedgerHandle
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, new_request_id, send_error
 from live_bridge.http.types import JSON, LIMITS, Request
 from live_bridge.ledger.client import PREFIX
@@ -266,6 +265,3 @@ class Router:
         info = {"id": identity.id, "public": identity.public.hex(), "network": network, "address": address, "ledger": ledger_url}
         settings = shared_settings(self._node.settings, self._node.runner.config.terms)
         response.send(200, JSON, orjson.dumps(info | {"settings": settings} | ({"invite_only": True} if self._intercept else {})))
-
-
-restore_former_names(__name__)

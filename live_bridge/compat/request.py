@@ -2,6 +2,3 @@
 
 from live_bridge.execution.job import *  # noqa: F403
 from live_bridge.execution.request import *  # noqa: F403
-from live_bridge.former_names import restore_former_names
-
-restore_former_names(__name__)

@@ -12,7 +12,6 @@ from live_bridge.execution.framing import Delivery
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import read_object
 from live_bridge.execution.writers import ResponseWriter
-from live_bridge.former_names import former_arguments, restore_former_names
 from live_bridge.ledger.transactions import VERDICTS, Side, Vote
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
@@ -207,7 +206,6 @@ class DuelCoordinator:
             self._delegation_client.delivered.pop(job_id, None)
 
 
-@former_arguments(said="answer")
 def vote_of(answer: object, judge: str, ledger: str, duel: str, sides: tuple[Side, Side]) -> Vote | None:
     """Parse a judge's vote; None when its signature is invalid, since such a vote would invalidate the whole duel."""
     match answer:
@@ -220,7 +218,6 @@ def vote_of(answer: object, judge: str, ledger: str, duel: str, sides: tuple[Sid
     return None
 
 
-@former_arguments(said="answer")
 def delivery_of(answer: object) -> Delivery | None:
     """Parse a judge's receipt for its vote, as the ledger will verify it."""
     match answer:
@@ -270,6 +267,3 @@ def text_of(content: object) -> str:
     if isinstance(content, list):
         return " ".join(str(part.get("text", "")) if isinstance(part, dict) else str(part) for part in content)
     return ""
-
-
-restore_former_names(__name__)

@@ -18,7 +18,6 @@ from live_bridge.execution.assignment import Local
 from live_bridge.execution.framing import Delivery
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import BYTES_PER_TOKEN, RequestInfo
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.transactions import Vote
@@ -198,6 +197,3 @@ async def judge(ask: Ask, question: str, a: str, b: str) -> str:
         return "abstain"
     second = read_letter(await ask(prompt(question, b, a, MOST_CHARACTERS)))
     return "abstain" if second in {None, first} else first
-
-
-restore_former_names(__name__)

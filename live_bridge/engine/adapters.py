@@ -10,7 +10,6 @@ import orjson
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.prometheus import BadMetricError, MetricsPage
 from wwwserve.conf.roofline import GPUS
-from wwwserve.former_names import grown_from
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import MAX_BATCH
 
@@ -20,7 +19,6 @@ CACHE, SGLANG_TOKENS = "vllm:cache_config_info", "sglang:max_total_num_tokens"
 """The metrics that tell the size of the KV cache."""
 
 
-@grown_from(5)
 class EngineLoad(NamedTuple):
     """One reading of an engine. None stands for what the engine does not export."""
 

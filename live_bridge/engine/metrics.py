@@ -2,7 +2,6 @@
 
 from live_bridge.engine.adapters import ADAPTERS, CACHE, SGLANG_TOKENS, EngineLoad
 from live_bridge.engine.prometheus import BadMetricError, MetricsError, MissingMetricError, samples
-from live_bridge.former_names import restore_former_names
 
 __all__ = [
     "CACHE",
@@ -20,6 +19,3 @@ Kind = str
 
 def read(text: str, kind: Kind, url: str, now_s: float) -> EngineLoad:
     return ADAPTERS[kind].load(text, url, now_s)
-
-
-restore_former_names(__name__)

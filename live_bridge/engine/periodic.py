@@ -9,7 +9,6 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.sampler import ProgressSampler
-from live_bridge.former_names import former_arguments, restore_former_names
 from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, PolicyDecided, PolicyQueried, Tick
 from live_bridge.scheduler.policy_runner import PolicyDecision, Seen
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -26,7 +25,6 @@ CALM_S, IDLE_DECISION_S = 30.0, 300.0
 Round = Callable[[], Awaitable[None]]
 
 
-@former_arguments(core="runner")
 async def every(
     runner: SchedulerRunner, span_s: float, work: Round, failed: Callable[[BaseException], None], phase_s: float = 0.0
 ) -> None:
@@ -197,6 +195,3 @@ class PeriodicTasks:
         self._status.decided(verdict)
         self._status.policy_watch.record(self._policy_runner.baseline, verdict, self._runner.view, self._runner.clock.now())
         self._status.handover.update()
-
-
-restore_former_names(__name__)

@@ -11,7 +11,6 @@ from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.execution.health import Health
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.former_names import restore_former_names
 
 MAX_RESPONSES = 100_000
 """Stored responses whose engine is remembered; for older ones, the node asks its engines."""
@@ -167,6 +166,3 @@ class EnginePool:
         async with asyncio.TaskGroup() as group:
             for engine in self.monitors:
                 group.create_task(engine.run())
-
-
-restore_former_names(__name__)

@@ -13,7 +13,6 @@ from live_bridge.execution.attempt import Attempt, Executor, WholeResponse
 from live_bridge.execution.conversations import Turn
 from live_bridge.execution.request import RequestInfo, engine_headers, samples_per_prompt
 from live_bridge.execution.sizes import Size
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers, Request
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
@@ -230,6 +229,3 @@ class InFlightRequest:
     async def wait_for_assignment(self) -> tuple[Any, ...]:
         assignment = await self.next_assignment()
         return _KINDS[type(assignment)], *astuple(assignment)
-
-
-restore_former_names(__name__)

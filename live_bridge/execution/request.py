@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 import orjson
 
 from live_bridge.http.types import JSON, Headers, Request, header_of
-from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
@@ -92,7 +91,6 @@ class BadRequestError(ValueError):
         self.status, self.code = status, code
 
 
-@grown_from(6)
 class RequestInfo(NamedTuple):
     """Properties of a request; sizes are in tokens."""
 

@@ -5,8 +5,6 @@ from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from wwwserve.former_names import grown_from
-
 Headers = list[tuple[bytes, bytes]]
 """Names in lower case, in the order in which they arrived."""
 EventCounter = Callable[[str], None]
@@ -18,7 +16,6 @@ BODILESS = frozenset({204, 304})
 """Status codes whose responses have no body."""
 
 
-@grown_from(7)
 class Limits(NamedTuple):
     """What one client may send, and how slowly; seconds of real time."""
 

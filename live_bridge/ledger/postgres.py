@@ -9,7 +9,6 @@ from typing import Any, Self
 
 import asyncpg
 
-from live_bridge.former_names import former_arguments
 from live_bridge.ledger.chain import ChainEntry, TransactionReceipt
 from live_bridge.ledger.postgres_pool import FAULTS, SILENCE_S, FailoverPool, describe_fault
 from live_bridge.ledger.postgres_url import parse_url
@@ -86,7 +85,6 @@ async def _begin(db: Any, statements: str) -> None:
 class PostgresStore:
     """Reads and writes through a small connection pool; caches nothing between batches."""
 
-    @former_arguments(place="source")
     def __init__(self, pool: Any, source: str, settings: str = "") -> None:
         """Use `connect` instead."""
         self._pool = pool

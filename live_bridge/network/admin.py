@@ -8,7 +8,6 @@ from typing import Any
 
 from live_bridge.config import is_pool
 from live_bridge.errors import UserError
-from live_bridge.former_names import NEWER_TERMS
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.ledger.credit import format_credits
 from live_bridge.ledger.vouchers import NOT_COLLECTED
@@ -16,6 +15,7 @@ from live_bridge.network.client import KEEPER, MemberClient, url_of
 from live_bridge.network.custody import Custody
 from live_bridge.network.joining import allows_vouchers, roster_terms
 from live_bridge.network.mesh import Mesh
+from live_bridge.network.roster import NEWER_TERMS
 from live_bridge.peers.vouchers import VoucherExchange
 from wwwserve.conf import validate
 from wwwserve.market.market_config import MarketConfig

@@ -14,14 +14,13 @@ import yaml
 from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.factory import prepare_data_dir
-from live_bridge.former_names import NEWER_TERMS
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
 from live_bridge.network.leaving import LEFT_FILE, archive_network, has_left
 from live_bridge.network.mesh import locate
 from live_bridge.network.retry import MAX_BACKOFF_S
-from live_bridge.network.roster import Grant, Member, Roster
+from live_bridge.network.roster import NEWER_TERMS, Grant, Member, Roster
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError, parse
 from live_bridge.private_files import write_private

@@ -16,6 +16,16 @@ MAX_MEMBERS = 256
 """Each pair of members keeps a link open."""
 _ROSTER, _GRANT = "wwwserve/1/roster", "wwwserve/1/grant"
 _VOUCHERS = "wwwserve/1/vouchers-allowed"
+NEWER_TERMS = {
+    "elastic": 0,
+    "observation_version": 2,
+    "payment": None,
+    "miss_price": 2.0,
+    "wait_for_start": 0,
+    "price_levels": None,
+    "markup_s": 70.0,
+}
+"""Terms that nodes of earlier releases would refuse as unknown; a roster leaves them out while they have these defaults."""
 NodeId = Annotated[str, Field(pattern="^[0-9a-f]{40}$")]
 
 

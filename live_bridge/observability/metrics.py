@@ -15,10 +15,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from live_bridge.execution.record import NO_QUOTE, OF_PEERS
-from live_bridge.former_names import restore_former_names
 from live_bridge.observability.forecasts import ANSWER, PROMPT, SPEED
 from live_bridge.observability.outlook import TradeOutlook
-from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.quote_function import Kind
 
@@ -98,7 +96,6 @@ class Usage(NamedTuple):
     is_delegated: bool
 
 
-@grown_from(5)
 class GaugeValues(NamedTuple):
     """Values that are read from the node at each scrape."""
 
@@ -527,6 +524,3 @@ class NodeMetrics:
         for status, gauge in self._peers.items():
             gauge.set(levels.peers.get(status, 0))
         return generate_latest(self.registry)
-
-
-restore_former_names(__name__)

@@ -16,7 +16,6 @@ from typing import NamedTuple
 import orjson
 
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.former_names import former_arguments
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError
 from live_bridge.peers.signing import MessageSigner
@@ -205,7 +204,6 @@ def clock_lead_s(reply: ClientResponse) -> float | None:
 class PeerClient:
     """Sends signed requests to peers."""
 
-    @former_arguments(door="signer", guard="address_policy", where="address_of")
     def __init__(
         self, signer: MessageSigner, address_policy: AddressPolicy, client: HttpClient, address_of: Callable[[str], str | None]
     ) -> None:

@@ -43,7 +43,6 @@ from live_bridge.execution.request import (
 )
 from live_bridge.execution.usage import answer_tokens, cached_tokens, text_tokens, token_counts
 from live_bridge.execution.writers import ResponseWriter, StreamWriter, as_sent, deliver_refusal, is_streamed
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.server import error_body
 from live_bridge.http.types import JSON, ConnectFailed, HttpError, TimedOut
@@ -644,6 +643,3 @@ def encode_work(job: InFlightRequest, held: Purchase | Escrow | None, body: byte
         }
     )
     return len(head).to_bytes(4, "big") + head + (body or _body_for_peer(job, "final")[0])
-
-
-restore_former_names(__name__)

@@ -36,7 +36,6 @@ from live_bridge.execution.request import (
 from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.sizes import PromptScale
 from live_bridge.execution.writers import EVENTS, KEEP_ALIVE, is_streamed
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.wallet import Wallet, verify_duel_result
@@ -693,6 +692,3 @@ def work_of(body: bytes) -> tuple[str, Request, object] | None:
                 headers = [(b"content-type", value.encode("latin-1")) for name, value in pairs if name == "content-type"]
                 return work_id, Request("POST", path, "", headers, body[4 + size :]), proof
     return None
-
-
-restore_former_names(__name__)

@@ -14,7 +14,6 @@ from live_bridge.encoding import canonical_bytes, parse_json_or_none
 from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
 from live_bridge.peers.client import AddressError
 from live_bridge.trade.asks import PostedPrices, read_posted_prices
-from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIERS
 
 DOMAIN = "wwwserve/1/row"
@@ -51,7 +50,6 @@ class Capacity(NamedTuple):
     goodput_tps: tuple[float, ...]  # by service tier
 
 
-@grown_from(15)
 class PeerRecord(NamedTuple):
     public: bytes
     address: str  # URL

@@ -14,7 +14,6 @@ import orjson
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.errors import UnreachableError, UserError
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import HttpError
@@ -560,6 +559,3 @@ async def fetch_all_peer_info(
     for reason in reasons:
         LOG.warning("a node to join does not answer; retrying", extra={"reason": reason})
     return found, list(absent)
-
-
-restore_former_names(__name__)

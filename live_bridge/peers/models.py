@@ -14,7 +14,6 @@ from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.client import EngineClient
 from live_bridge.execution.request import BadRequestError, RequestInfo
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, Request
 from live_bridge.peers.directory import PeerRecord
@@ -227,6 +226,3 @@ class ModelCatalog:
             response.send(200, JSON, orjson.dumps(entries[name]))
         else:
             send_error(response, 404, no_model(name, entries), "model_not_found")
-
-
-restore_former_names(__name__)

@@ -13,7 +13,6 @@ import numpy as np
 
 from live_bridge.deployment.version import Version
 from live_bridge.errors import UserError
-from live_bridge.former_names import former_arguments, upgrade_scheduler
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.demand_refunds import (
     Charge,
@@ -25,6 +24,7 @@ from live_bridge.scheduler.demand_refunds import (
     ShapeAccount,
 )
 from live_bridge.scheduler.duels import Duels
+from live_bridge.scheduler.early_states import upgrade_scheduler
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
@@ -277,7 +277,6 @@ class PolicyReplayer:
         return f"the policy chose {action}, now {self._chosen or 'nothing'}{ran}"
 
 
-@former_arguments(place="source")
 def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> ReplayResult:
     """Run the events of a log through the scheduler in its header, and compare the commands.
 

@@ -7,7 +7,6 @@ from typing import NamedTuple
 from live_bridge.scheduler.demand_refunds import DemandRefunds
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.tables import SELF, dequeue
-from wwwserve.former_names import grown_from
 from wwwserve.market import payment, saturation
 from wwwserve.market.action import TIERS
 from wwwserve.market.duel import DUEL
@@ -34,7 +33,6 @@ _RENEW_S = 1.0
 """Market seconds by which the deadline of a patient request stays ahead of the clock, at least."""
 
 
-@grown_from(7)
 class SchedulerConfig(NamedTuple):
     me: str
     terms: MarketConfig

@@ -7,7 +7,6 @@ from typing import Any, TypeVar, get_args
 from live_bridge.clock import Clock
 from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Rejected
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.former_names import restore_former_names
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import EventLog
@@ -120,6 +119,3 @@ class SchedulerRunner:
         job = self.jobs.get(request)
         if job is not None:
             job.set_assignment(assignment)
-
-
-restore_former_names(__name__)

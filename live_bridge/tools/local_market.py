@@ -19,7 +19,6 @@ from rich.text import Text
 from live_bridge.clock import Clock
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools.cluster import cluster_config as staging
@@ -43,7 +42,6 @@ from live_bridge.tools.traffic.scenario import FAILED, FINISHED, Episode, Functi
 from wwwserve.conf import ConfigError
 from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import grown_from
 from wwwserve.games import ELASTIC, OPEN, QUOTES
 from wwwserve.market.action import TIER_NAMES
 
@@ -57,7 +55,6 @@ MOST_LATE_S = 0.5
 """Market s that nodes may take to show their status, before this host is too slow for them."""
 
 
-@grown_from(5)
 class MarketRun(NamedTuple):
     episode: Episode
     members: list[NodeProcess]
@@ -350,6 +347,3 @@ def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]],
     times.append(f"{np.mean([one.ttft_s for _, one in done]):.2f}" if streams else "-")
     delegated = sum(bool(one.executor) and show.ids.get(one.executor) != ask.provider for ask, one in mine) / len(mine)
     return [*counts, f"{within:.1%}", *times, f"{delegated:.1%}"]
-
-
-restore_former_names(__name__)

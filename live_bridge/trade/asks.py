@@ -5,7 +5,6 @@ from typing import Any, NamedTuple
 
 from live_bridge.config import TokenPrice
 from live_bridge.scheduler.events import Details
-from wwwserve.former_names import grown_from
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.payment import CACHED_SHARE, Rates
 
@@ -16,7 +15,6 @@ MAX_TOKEN_SHARE = 1 / 400
 """Of `miss_price`: the highest price of a token in an uncapped ask, unless the buyer sets trade.max_price."""
 
 
-@grown_from(7)
 class Offer(NamedTuple):
     id: str
     tier: int

@@ -21,8 +21,6 @@ from numba.core.typed_passes import NativeLowering, NopythonRewrites
 from numba.core.types.functions import BaseFunction
 from numba.core.untyped_passes import InlineClosureLikes
 
-from wwwserve import former_names
-
 
 class _Library(JITCodeLibrary):
     """Code with the list of all callees that it needs, direct and indirect."""
@@ -169,6 +167,3 @@ def _promote_ints(get_call_template: Any) -> Any:
 def _wide(kind: Any) -> Any:
     kind = numba.types.unliteral(kind)
     return numba.types.int64 if isinstance(kind, numba.types.Integer) and kind.signed else kind
-
-
-former_names.restore(__name__)

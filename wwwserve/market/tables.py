@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve import former_names
-
 
 class World:
     """Tables by name: arrays (compiled) or lists (plain), kept alive together.
@@ -52,6 +50,3 @@ def clear_fields(record: Any, fields: np.dtype) -> None:
 def call_function(function: Any, values: tuple[float, ...]) -> float:
     """Call a function that a record holds: a callable in plain rules; in compiled ones, the address of `double f(double *)`."""
     return float(function(values))
-
-
-former_names.restore(__name__)

@@ -13,7 +13,6 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from wwwserve import former_names
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.settings import LeagueSettings
@@ -148,6 +147,3 @@ def _act(opponent: LoadedPolicy, seen: Tensor, masks: Tensor, rows: Tensor) -> T
     asked = torch.ones_like(rows) if hasattr(opponent.policy, "attach") else rows
     levels = opponent.player_for(seen.shape[-1]).act(seen[asked].numpy(), masks[asked].numpy())
     return torch.from_numpy(levels)[rows[asked]]
-
-
-former_names.restore(__name__)

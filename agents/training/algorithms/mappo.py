@@ -14,7 +14,6 @@ from typing import NamedTuple, Unpack
 import torch
 from torch import Tensor, nn
 
-from wwwserve import former_names
 from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.algorithms.advantages import refined
@@ -325,6 +324,3 @@ def advantages(rewards: Tensor, values: Tensor, after: Tensor, ended: Tensor, ga
         later = surprise[t] + carried[t] * later
         out[t] = later
     return out
-
-
-former_names.restore(__name__)

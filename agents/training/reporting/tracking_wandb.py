@@ -11,7 +11,6 @@ from typing import Any
 
 import wandb
 
-from wwwserve import former_names
 from wwwserve.agents.training.config.settings import Wandb
 from wwwserve.agents.training.reporting.tracker import Row, Run
 from wwwserve.agents.training.stored.resume import AUTO
@@ -138,6 +137,3 @@ def _name(run: Run, theirs: Any) -> str:
         return name
     checksum = f"_{zlib.crc32(name.encode()):08x}"
     return name[: _MAX_NAME_CHARS - len(checksum)] + checksum
-
-
-former_names.restore(__name__)

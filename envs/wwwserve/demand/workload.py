@@ -1,6 +1,5 @@
 """Workload generation: arrival times, prompt lengths and answer lengths of users' requests."""
 
-from wwwserve import former_names
 from wwwserve.envs.demand.sessions import lognormal, plan_next_turn, session_of
 from wwwserve.envs.demand.wave import STEP_S, wave_factor
 from wwwserve.envs.sim.estimator import classes_of
@@ -202,6 +201,3 @@ def set_wake(w, g):
     """Update the next event time of provider g."""
     driver = w.driver[g]
     w.wake[g] = min(min(driver.arrival_next_s, w.node[g].engine_next_s), min(driver.gossip_next_s, driver.churn_next_s))
-
-
-former_names.restore(__name__)

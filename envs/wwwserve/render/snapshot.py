@@ -6,10 +6,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.former_names import grown_from
 
-
-@grown_from(14)
 class Snapshot(NamedTuple):
     """One network; arrays are (providers,) unless said."""
 

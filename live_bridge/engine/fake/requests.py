@@ -7,8 +7,6 @@ from typing import Any, NamedTuple, TypeVar
 import orjson
 from pydantic import TypeAdapter, ValidationError
 
-from wwwserve.former_names import grown_from
-
 COMPLETION_TOKENS = 16
 """Default limit of a completion in tokens (as in OpenAI's API and vLLM)."""
 MOST_CHOICES = 128
@@ -36,7 +34,6 @@ class BadRequest(ValueError):  # noqa: N818 - not an error of the program
         return orjson.dumps({"error": {"message": str(self), "type": kind, "param": self.param, "code": self.status}})
 
 
-@grown_from(9)
 class CompletionRequest(NamedTuple):
     """The parts of a request that determine the duration of an answer."""
 

@@ -262,7 +262,7 @@ async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, clien
             async with gpu:
                 await process.start()
                 while switch.exists() and not await process.is_healthy(client):
-                    if process.exit_status is not None:
+                    if process.exit_status is not None and not await process.retry_without_deep_gemm():
                         raise process.exit_error()
                     await asyncio.sleep(POLL_S)
                 if not switch.exists():

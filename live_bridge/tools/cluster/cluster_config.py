@@ -32,7 +32,6 @@ from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, wit
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import grown_from
 from wwwserve.games import game_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.reserve import HEADROOM
@@ -61,7 +60,6 @@ _AS_TRAINED = "env.limits.as_trained", "node.capacity.as_trained"
 SCHEDULERS = ("central", "omniscient", "paper_central", "hindsight")
 
 
-@grown_from(7)
 class ClusterConfig(NamedTuple):
     engine: str  # a key of ADAPTERS
     time_scale: float

@@ -22,12 +22,10 @@ import yaml
 from numpy.typing import NDArray
 
 from live_bridge.errors import UserError
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.private_files import write_private
 from live_bridge.tools.cluster.process_guard import signal_group
-from wwwserve.former_names import grown_from
 from wwwserve.market.action import ACTION_NVEC, OPEN_ACTION_NAMES
 from wwwserve.market.market_config import MICRO
 
@@ -295,7 +293,6 @@ def on_signals(first: Callable[[], object], second: Callable[[], object]) -> Non
         loop.add_signal_handler(signal.SIGHUP, call)
 
 
-@grown_from(6)
 class NodeState(NamedTuple):
     """The status of one node at one time."""
 
@@ -389,6 +386,3 @@ async def wealth_of(client: HttpClient, url: str) -> dict[str, float]:
 async def states_of(client: HttpClient, urls: Sequence[str]) -> list[NodeState]:
     """Read the status of several nodes concurrently; errors as in `state_of`."""
     return list(await asyncio.gather(*(state_of(client, url) for url in urls)))
-
-
-restore_former_names(__name__)

@@ -20,7 +20,6 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
-from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.cluster import cluster_config as staging
@@ -335,6 +334,3 @@ def _one_play(play: LiveRun) -> dict[str, Any]:
 def _plain(value: Any) -> Any:
     """Convert a value to JSON: null for a number that is not finite."""
     return None if isinstance(value, float) and not math.isfinite(value) else value
-
-
-restore_former_names(__name__)

@@ -15,7 +15,6 @@ from numpy.typing import NDArray
 from rich.markup import escape
 from rich.table import Table
 
-from live_bridge.former_names import restore_former_names
 from live_bridge.tools.cluster.cluster_config import ClusterConfig
 from live_bridge.tools.compare import behaviour
 from live_bridge.tools.compare.metric_diff import (
@@ -388,6 +387,3 @@ def finish_wandb(run: Any, exit_code: int) -> str:
         if environment:
             environment.restore()
     return text
-
-
-restore_former_names(__name__)

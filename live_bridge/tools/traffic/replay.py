@@ -22,7 +22,6 @@ from live_bridge.tools.cluster.local_cluster import ClusterError, LocalCluster, 
 from live_bridge.tools.traffic.load_generator import SENT, LoadGenerator, RequestResult, Target, TimerLag
 from live_bridge.tools.traffic.node_lag import NodeLag
 from live_bridge.tools.traffic.scenario import EngineCosts, Episode, ProviderSpec, RunResult, rows
-from wwwserve.former_names import grown_from
 
 
 class Audit(NamedTuple):
@@ -33,7 +32,6 @@ class Audit(NamedTuple):
     error: str = ""
 
 
-@grown_from(5)
 class LiveRun(NamedTuple):
     """One live run of a policy."""
 

@@ -21,7 +21,6 @@ from live_bridge.errors import UserError
 from live_bridge.training_terms import RewardWeights
 from wwwserve.conf import import_named
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import grown_from
 from wwwserve.reward_parts import RewardParts
 
 FORMAT = 2
@@ -118,7 +117,6 @@ def _demand(columns: Mapping[str, list[Any]], *, streams: bool) -> list[RequestS
     ]
 
 
-@grown_from(4)
 class ProviderSpec(NamedTuple):
     profile_name: str
     profile: dict[str, Any]  # as in conf/serving, with the coefficients of this episode
@@ -159,7 +157,6 @@ class EngineCosts(NamedTuple):
     starts: list[int]
 
 
-@grown_from(4)
 class RunResult(NamedTuple):
     """The results of one run, simulated or live."""
 
@@ -198,7 +195,6 @@ def _reward(values: Mapping[str, Any]) -> RewardWeights:
     return reward
 
 
-@grown_from(11)
 class Episode(NamedTuple):
     """A simulated episode."""
 
