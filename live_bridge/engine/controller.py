@@ -177,7 +177,9 @@ class EngineController:
         if self._is_dry_run:
             self._log_dry_run(following, str(failure or ""))
         if following is not self.observed and self._may_enter(following, finding):
-            if failure:
+            if failure and self._retries_without_deep_gemm():
+                failure, self._cause = None, "it is tried without DeepGEMM"
+            elif failure:
                 self._fail(failure)
             self._enter(following, has_failed=failure is not None)
         elif self.observed is STARTING and self._action_error and self._may_enter(STARTING, finding):
@@ -185,6 +187,10 @@ class EngineController:
         self._stepped_s = self.monitor.probed_s
         if self.wanted is not Wanted.RELEASED and not self.provider.is_paused:
             self._report()
+
+    def _retries_without_deep_gemm(self) -> bool:
+        """A child process has failed only once that try has, too: a node whose engines have all failed to launch exits."""
+        return self.observed is STARTING and self._run_by.is_launched and self.driver.fallback.record_failed_start()
 
     def _pursue(self, wanted: Wanted) -> None:
         """Reset the backoff when the wanted state changes."""
@@ -287,7 +293,9 @@ class EngineController:
             self._act(self.driver.start)
         elif state is STOPPING:
             self.is_stopped_by_node = True
-            self._failed_starts += former is STARTING and (has_failed or took_s > self._overdue_s)
+            if former is STARTING and (has_failed or took_s > self._overdue_s):
+                self._failed_starts += 1
+                self.driver.fallback.record_failed_start()
             if former is SERVING and not has_failed:
                 self._backoff_s = FIRST_RETRY_S
             if self.wanted is Wanted.RELEASED and former is not UNKNOWN:
@@ -312,6 +320,7 @@ class EngineController:
             self.changes.last_start = self.changes.announce("runs", "somebody else started it")
         self.changes.last_start = self.changes.last_start or Change(self._entered_s, "it was already running")
         self._cancel_action()
+        self.driver.fallback.record_serving()
         self.error, self._cause, self._is_failing = None, "", False
         self.is_stopped_by_node = False
         self._failed_starts = self.failed_stops = 0

@@ -13,15 +13,7 @@ import orjson
 from live_bridge.config import NodeSettings
 from live_bridge.engine import log_files
 from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
-from live_bridge.engine.process import (
-    REPORT_S,
-    WITHOUT_DEEP_GEMM,
-    EngineProcess,
-    LaunchError,
-    blames_deep_gemm,
-    environment_of,
-    launch_args,
-)
+from live_bridge.engine.process import REPORT_S, DeepGemmFallback, EngineProcess, LaunchError, environment_of, launch_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 
@@ -44,8 +36,7 @@ class EngineDriver:
         self.settings, self._client, self._monitor = settings, client, monitor
         self.process: EngineProcess | None = None
         self._start_command: subprocess.Popen[bytes] | None = None  # it may stay in the foreground, as `docker run` does
-        self._variables: dict[str, str] = {}  # that a failed start has shown to be needed
-        self._is_launching = False
+        self.fallback = DeepGemmFallback()  # the caller tells it whether a start has served or failed
 
     @property
     def may_run(self) -> bool:
@@ -54,7 +45,7 @@ class EngineDriver:
 
     def exit_error(self) -> UserError | None:
         """Describe the end of a child process that has ended by itself."""
-        if self.process is None or self.process.exit_status is None or (self._is_launching and self._should_drop_deep_gemm()):
+        if self.process is None or self.process.exit_status is None:
             return None
         error = UserError(f"its process has ended with status {self.process.exit_status}; {self.process.log} says why")
         error.__cause__ = self.process.exit_error()
@@ -71,7 +62,12 @@ class EngineDriver:
         elif engine.start_command:
             self._end_start_command()
             self._start_command = self._spawn("start_command")
-            await self._wait("start_command", self._start_command)
+            self.fallback.record_start([*map(str, engine.start_command)], self.settings.engine_file(COMMAND_LOGS["start_command"]))
+            try:
+                await self._wait("start_command", self._start_command)
+            except UserError:
+                self.fallback.record_failed_start()
+                raise
         else:
             raise UserError(f"does not answer ({self._monitor.error}); start it, or set start_command")
 
@@ -120,7 +116,7 @@ class EngineDriver:
         engine, monitor, log = self.settings.engine, self._monitor, self.settings.engine_file(LAUNCH_LOG)
         await self._end_process()
         try:
-            process = EngineProcess(launch_args(engine), monitor.root, log, self._variables)
+            process = EngineProcess(launch_args(engine), monitor.root, log, self.fallback.variables)
         except LaunchError as error:
             raise UserError("cannot be launched; the node's log says why") from error
         await monitor.poll()
@@ -132,34 +128,16 @@ class EngineDriver:
         except OSError as error:
             raise UserError(f"{log}: cannot be written: {error.strerror}; make room on its disk") from None
         self.process = process
-        self._is_launching = True
-        try:
-            for waited_s in count(REPORT_S, REPORT_S):
-                await asyncio.sleep(REPORT_S)
-                if self._should_drop_deep_gemm():
-                    break
-                LOG.info("%s: starting for %.0f s; %s", process.url, waited_s, process.tail(1))
-        finally:
-            self._is_launching = False
-        await self._launch()
-
-    def _should_drop_deep_gemm(self) -> bool:
-        """An owner's script is first trusted to select a toolkit that can compile it."""
-        if "VLLM_USE_DEEP_GEMM" in os.environ or self._variables:
-            return False
-        if self.process is not None:
-            return self.process.has_failed_in_deep_gemm()
-        return self._start_command is not None and blames_deep_gemm(self.settings.engine_file(COMMAND_LOGS["start_command"]))
-
-    def _drop_failed_deep_gemm(self) -> None:
-        if self._should_drop_deep_gemm():
-            LOG.warning("%s: DeepGEMM has failed, so the engine is launched with VLLM_USE_DEEP_GEMM=0", self._monitor.root)
-            self._variables = WITHOUT_DEEP_GEMM
+        self.fallback.record_start(process.words, log)
+        for waited_s in count(REPORT_S, REPORT_S):
+            await asyncio.sleep(REPORT_S)
+            LOG.info("%s: starting for %.0f s; %s", process.url, waited_s, process.tail(1))
 
     async def _end_process(self) -> None:
         """End the child process, or wait for the end of one that a killed node has left."""
         if self.process is not None:
-            self._drop_failed_deep_gemm()
+            if self.process.exit_status is not None:
+                self.fallback.record_end()
             await self.process.stop()
             self.process = None
         elif self.settings.engine.is_launched:
@@ -167,14 +145,14 @@ class EngineDriver:
 
     def _end_start_command(self) -> None:
         if self._start_command is not None:
-            self._drop_failed_deep_gemm()
+            self.fallback.record_end()
             _kill(self._start_command)
             self._start_command = None
 
     def _spawn(self, key: str) -> subprocess.Popen[bytes]:
         """Run a command, without a shell. Unlike a subprocess of asyncio, it can outlive the node."""
         args = [*map(str, getattr(self.settings.engine, key))]
-        environment = environment_of(args) | self._variables
+        environment = environment_of(args) | self.fallback.variables
         try:
             with log_files.open_log(self.settings.engine_file(COMMAND_LOGS[key])) as out:
                 return subprocess.Popen(

@@ -2,6 +2,7 @@
 
 import asyncio
 import fcntl
+import logging
 import os
 import re
 import shutil
@@ -23,6 +24,7 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from wwwserve.conf.validation import warn_once
 
+LOG = logging.getLogger(__name__)
 LOOK_S = 0.5
 REPORT_S = 5.0
 GRACE_S = 15.0
@@ -136,10 +138,14 @@ def environment_of(args: Sequence[str]) -> dict[str, str]:
         if folder.name == "bin" and any(os.access(folder.parent / mark, os.F_OK) for mark in ("pyvenv.cfg", "conda-meta")):
             variables["PATH"] = os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])
             break
-    assigned = {name: value for name, _, value in (arg.partition("=") for arg in args)}  # as in `env CUDA_HOME=... vllm`
-    if runs_vllm_directly(args) and not can_compile_deep_gemm(variables | assigned):
+    if runs_vllm_directly(args) and not can_compile_deep_gemm(variables | _assigned(args)):
         return WITHOUT_DEEP_GEMM | variables
     return variables
+
+
+def _assigned(args: Sequence[str]) -> dict[str, str]:
+    """Return the variables that a command sets, as in `env CUDA_HOME=... vllm`."""
+    return {name: value for name, _, value in (arg.partition("=") for arg in args)}
 
 
 def runs_vllm_directly(args: Sequence[str]) -> bool:
@@ -206,6 +212,55 @@ def try_lock(file: IO[bytes]) -> bool:
     return True
 
 
+class DeepGemmFallback:
+    """Decides which starts of an engine go without DeepGEMM.
+
+    An owner's script is first trusted to select a toolkit that can compile it. It may hide vLLM's output and exit status,
+    so on a host without such a toolkit, any failed start is a reason to try without.
+    """
+
+    def __init__(self) -> None:
+        self.variables: dict[str, str] = {}  # for the next start
+        self._args: Sequence[str] = ()  # of the latest start
+        self._log = Path()
+        self._is_starting = False
+        self._is_needed = False  # by the engine's output, or since it has served without
+
+    def record_start(self, args: Sequence[str], log: Path) -> None:
+        self._args, self._log, self._is_starting = args, log, True
+
+    def record_serving(self) -> None:
+        if self._is_starting:
+            self._is_needed = bool(self.variables)
+        elif not self._is_needed:  # a command has reported a failure, but the engine runs
+            self.variables = {}
+        self._is_starting = False
+
+    def record_failed_start(self) -> bool:
+        """Return whether the next start is the try without DeepGEMM. If that fails too, the cause is another, and it is undone."""
+        was_starting, self._is_starting = self._is_starting, False
+        if not was_starting or self._is_needed:
+            return False
+        if self.variables:
+            self.variables = {}
+        elif blames_deep_gemm(self._log):
+            self.record_end()
+        elif self._is_unset and not can_compile_deep_gemm(environment_of(self._args) | _assigned(self._args)):
+            LOG.warning("%s: the start has failed, and this host has no nvcc 12.9; the next has VLLM_USE_DEEP_GEMM=0", self._log)
+            self.variables = WITHOUT_DEEP_GEMM
+        return bool(self.variables)
+
+    def record_end(self) -> None:
+        """Read the output of a run that has ended: DeepGEMM also compiles kernels while the engine serves."""
+        if not self._is_needed and blames_deep_gemm(self._log) and self._is_unset:
+            LOG.warning("%s: DeepGEMM has failed, so the engine is launched with VLLM_USE_DEEP_GEMM=0", self._log)
+            self.variables, self._is_needed = WITHOUT_DEEP_GEMM, True
+
+    @property
+    def _is_unset(self) -> bool:
+        return "VLLM_USE_DEEP_GEMM" not in environment_of(self._args) | _assigned(self._args)
+
+
 class EngineProcess:
     """An engine started by this node: a process group, guarded by a process that ends it when the node is gone."""
 
@@ -221,6 +276,7 @@ class EngineProcess:
         self.words, self.url, self.log = list(words), url.rstrip("/"), log
         self._extra, self._grace_s = dict(extra), grace_s
         self._process: asyncio.subprocess.Process | None = None
+        self._fallback = DeepGemmFallback()
 
     async def outlive_former(self) -> None:
         """Wait for the end of an engine that a killed node has launched with this log: its guard is stopping it."""
@@ -232,7 +288,8 @@ class EngineProcess:
     async def start(self) -> None:
         """Start the engine; `ready` waits until it is healthy. Its processes hold a lock on the log for as long as they live."""
         args = sys.executable, "-m", "live_bridge.tools.cluster.process_guard", str(self._grace_s), *self.words
-        environment = environment_of(self.words) | self._extra
+        environment = environment_of(self.words) | self._fallback.variables | self._extra
+        self._fallback.record_start(self.words, self.log)
         with open_log(self.log) as out:
             try_lock(out)
             self._process = await asyncio.create_subprocess_exec(
@@ -250,6 +307,9 @@ class EngineProcess:
         begun_s = reported_s = loop.time()
         while not await self.is_healthy(client):
             now_s = loop.time()
+            if (self.exit_status is not None or now_s - begun_s > patience_s) and await self.retry_without_deep_gemm():
+                begun_s = loop.time()
+                continue
             if self.exit_status is not None:
                 raise self.exit_error()
             if now_s - begun_s > patience_s:
@@ -259,6 +319,14 @@ class EngineProcess:
                 progress(f"{self.url}: starting for {now_s - begun_s:.0f} s; {self.tail(1)}")
             await asyncio.sleep(LOOK_S)
         progress(f"{self.url}: healthy after {loop.time() - begun_s:.0f} s")
+
+    async def retry_without_deep_gemm(self) -> bool:
+        """After a failed start, start again if DeepGEMM may be the cause; return whether it has."""
+        if "VLLM_USE_DEEP_GEMM" in self._extra or not self._fallback.record_failed_start():
+            return False
+        await self.stop()
+        await self.start()
+        return True
 
     async def stop(self) -> None:
         """End the engine and all its child processes, and wait for them."""
@@ -279,12 +347,9 @@ class EngineProcess:
             output += f"\nfirst error: {cause}"
         if "Ninja build failed" in output or "Could not find nvcc" in output:
             output += f"\n{KERNELS_ADVICE}"
-        if self.has_failed_in_deep_gemm():
+        if blames_deep_gemm(self.log):
             output += "\nDeepGEMM needs nvcc 12.9 or newer; set CUDA_HOME to such a CUDA toolkit, or set VLLM_USE_DEEP_GEMM=0"
         return LaunchError(f"{self._named()} ended with status {self.exit_status} before it was ready\n{output}")
-
-    def has_failed_in_deep_gemm(self) -> bool:
-        return bool(self.exit_status) and blames_deep_gemm(self.log)
 
     def tail(self, lines: int = TAIL_LINES) -> str:
         """Return the last lines of the log."""

@@ -11,6 +11,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_terms, node_settings
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.periodic import PeriodicTasks, every
+from live_bridge.engine.process import DeepGemmFallback
 from live_bridge.errors import UserError
 from live_bridge.execution.assignment import Local
 from live_bridge.http.types import ConnectFailed
@@ -113,7 +114,7 @@ class VirtualNode:
     def driver(self, settings, *_):
         machine, idle = self.machines[settings.engine.name], lambda **_: asyncio.sleep(0)
         parts = {"start": machine.start, "stop": machine.stop, "close": idle, "tidy": idle, "exit_error": lambda: None}
-        return SimpleNamespace(settings=settings, may_run=True, **parts)
+        return SimpleNamespace(settings=settings, may_run=True, fallback=DeepGemmFallback(), **parts)
 
     def report(self, key):
         return {engine["name"]: engine[key] for engine in self.fleet.report()["engines"]}

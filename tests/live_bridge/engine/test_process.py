@@ -19,7 +19,7 @@ from live_bridge import factory
 from live_bridge.config import node_settings
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.monitor import engine_key
-from live_bridge.engine.process import EngineProcess, LaunchError, command, environment_of
+from live_bridge.engine.process import DeepGemmFallback, EngineProcess, LaunchError, command, environment_of
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
@@ -248,18 +248,48 @@ def test_only_an_engine_that_the_node_starts_gets_the_key_in_its_environment(mon
     assert engine_key(node_settings(None, engine | {"engine.launch_command": ["true"]})) == [(b"authorization", b"Bearer key")]
 
 
-async def test_a_script_that_fails_in_deep_gemm_is_launched_again_without_it(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.delenv("VLLM_USE_DEEP_GEMM", raising=False)
-    monkeypatch.setattr("live_bridge.engine.driver.REPORT_S", 0.02)
-    script = 'echo "RuntimeError: deep_gemm is ${VLLM_USE_DEEP_GEMM-unset}"; exit 1'
-    values = {"engine.kind": "vllm", "engine.url": "http://127.0.0.1:8000", "engine.launch_command": ["sh", "-c", script]}
-    driver = EngineDriver(node_settings(None, values | {"data_dir": str(tmp_path)}), Mock(), AsyncMock(serves=False, root=""))
-    start = asyncio.create_task(driver.start())
-    while not (start.done() or driver.exit_error()):
-        await asyncio.sleep(0.02)
-    start.cancel()
-    assert re.findall(r"deep_gemm is (\w+)", driver.process.log.read_text()) == ["unset", "0"]
-    await driver.close(has_served=False)
+@pytest.fixture
+def without_nvcc(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("CUDA_HOME", str(tmp_path))
+    for name in "VLLM_USE_DEEP_GEMM", "DG_JIT_NVCC_COMPILER":
+        monkeypatch.delenv(name, raising=False)
+
+
+STARTS = {
+    "a cause that the try does not remove": ("sh start.sh", "", "fails fails fails fails", "- 0 - 0"),
+    "it serves without": ("sh start.sh", "", "fails serves fails fails", "- 0 0 0"),
+    "it has served with": ("sh start.sh", "", "serves fails fails serves", "- - 0 -"),
+    "the output blames it": ("sh start.sh", "RuntimeError: deep_gemm", "fails fails fails", "- 0 0"),
+    "the user has set it": ("env VLLM_USE_DEEP_GEMM=1 sh start.sh", "RuntimeError: deep_gemm", "fails fails", "- -"),
+    "it is off from the start": ("vllm serve m", "", "fails fails", "- -"),
+    "it can be compiled": ("env DG_JIT_NVCC_COMPILER=./nvcc sh start.sh", "", "fails fails", "- -"),
+}
+
+
+@pytest.mark.usefixtures("without_nvcc")
+@pytest.mark.parametrize("name", STARTS)
+def test_a_failed_start_is_followed_by_one_without_deep_gemm(tmp_path: Path, name: str) -> None:
+    args, output, results, expected = STARTS[name]
+    nvcc, log = tmp_path / "nvcc", tmp_path / "engine.log"
+    nvcc.touch(0o755)
+    nvcc.write_text("#!/bin/sh\necho 'release 13.0'")
+    log.write_text(output)
+    fallback, settings = DeepGemmFallback(), []
+    for result in results.split():
+        settings.append(fallback.variables.get("VLLM_USE_DEEP_GEMM", "-"))
+        fallback.record_start([arg.replace("./nvcc", str(nvcc)) for arg in args.split()], log)
+        (fallback.record_serving if result == "serves" else fallback.record_failed_start)()
+    assert settings == expected.split()
+
+
+@pytest.mark.usefixtures("without_nvcc")
+def test_a_tool_tries_a_script_once_more_without_deep_gemm(tmp_path: Path) -> None:
+    async def scenario(engine: EngineProcess, client: HttpClient) -> None:
+        with pytest.raises(LaunchError, match="ended with status 0"):
+            await engine.ready(client, 60.0, print)
+
+    launched(tmp_path, ["sh", "-c", 'echo "set to ${VLLM_USE_DEEP_GEMM-nothing}"'], scenario)
+    assert re.findall(r"set to (\w+)", (tmp_path / "engine.log").read_text()) == ["nothing", "0"]
 
 
 @pytest.mark.parametrize("status", [1, 0], ids=["in the foreground", "in the background"])
