@@ -4,9 +4,11 @@ import asyncio
 import json
 import re
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import count
 from typing import Any
 
 from live_bridge.engine.adapters import Adapter
@@ -16,12 +18,11 @@ from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
 from live_bridge.execution.answer_events import error_in
 from live_bridge.execution.attempt import Attempt, Failure, failure_of
+from live_bridge.execution.canary import short_canary, similar_canary
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
-    READING,
     RESPONSES,
-    ROUTES,
     ask_usage,
     has_remote_media,
     read_object,
@@ -34,15 +35,14 @@ from live_bridge.http.server import error_body
 from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request, header_of
 
 _SHORT_AND_PLAIN = b'"stream":false', b'"store":false', b'"background":false', b'"max_output_tokens":16'
-_CHAT = [{"role": "user", "content": "Hi"}]
-_POOLING = {"input": "Hi", "query": "Hi", "documents": ["Hi"], "text_1": "Hi", "text_2": "Hi"}
-"""A canary for /classify, /rerank and /score. vLLM ignores the fields of the other routes."""
 MOST_BODY = 64 << 20
 """Maximum size of a page of the engine, and of text that a peer sends in one piece."""
 PAGE_S = 3.0
 """Time limit (wall clock) of such a page: users wait for it."""
 CANARY_PAUSE_S = 5.0
 """Wall-clock seconds after a failed canary in which errors count against the engine: canaries must not add to an outage."""
+_SIMILAR_CANARY_SHARE = 0.1
+"""Of the time, at most this share has a large canary in an engine: nobody pays for it, and any client can cause one."""
 ASK_USAGE = b'"stream_options":{"include_usage":1,"continuous_usage_stats":1}'
 """What nodes of release 0.2.0 append to the work that they send. Strict engines refuse it."""
 PRIORITY = b'"priority":%d'
@@ -53,6 +53,7 @@ _MAX_PRIORITY = 2**31 - 1
 _NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
 """An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
 _RESPONSE_ID = re.compile(r"[\w-]{1,200}", re.ASCII)
+_EVENT_DATA = re.compile(rb"^data: ?(.*)", re.MULTILINE)
 _STORES_S = 600.0
 """Wall-clock seconds until the engine is asked that again."""
 
@@ -111,6 +112,9 @@ class EngineClient:
         self._has_priorities = has_priorities
         self._stream_usage = stream_usage
         self._next_canary_s: dict[int, float] = {}  # by engine
+        self._next_similar_s: dict[int, float] = {}
+        self._canary_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._canary_serials = count()
 
     @property
     def adapter(self) -> Adapter:
@@ -230,27 +234,53 @@ class EngineClient:
         return await self.serves_canary(job)
 
     async def serves_canary(self, job: InFlightRequest) -> bool:
-        is_served = await self._send_canary(job)
+        """Return whether the engine of a failed request serves a plain one of its size, or else, if that is open, a short one."""
+        index, next_canary_s = job.engine, self._next_canary_s.get(job.engine)
+        async with self._canary_locks[index]:
+            if self._next_canary_s.get(index) != next_canary_s:  # it has failed another canary meanwhile
+                return False
+            is_served = await self._serves_similar_canary(job)
+        if is_served is None:
+            is_served = await self._serves_short_canary(job)
         if not is_served:
-            self._next_canary_s[job.engine] = time.monotonic() + CANARY_PAUSE_S
+            self._next_canary_s[index] = time.monotonic() + CANARY_PAUSE_S
         return is_served
 
-    async def _send_canary(self, job: InFlightRequest) -> bool:
-        """Return whether the engine of a failed request takes a trivial one on the same route."""
-        engine = self._engines.engine_of(job)
-        prompt, limits = ROUTES[job.path]
-        text = _CHAT if prompt == "messages" else "Hi"
-        fields = _POOLING if job.path in READING else {prompt: text, **dict.fromkeys(limits[:1], 1)}
-        body = json.dumps({"model": job.facts.model or None, **fields}).encode()
+    async def _serves_similar_canary(self, job: InFlightRequest) -> bool | None:
+        """An engine that is short of memory still serves a short request. Return None if this one shows nothing."""
+        engine, begun_s = self._engines.engine_of(job), time.monotonic()
+        if begun_s < self._next_similar_s.get(job.engine, 0.0) or job.is_too_long:
+            return None
+        context = engine.context(job.facts.model)
+        is_served = None
+        with suppress(TimeoutError):  # a long prompt takes its time
+            is_served = await self._send_canary(job, similar_canary(job, context, next(self._canary_serials)))
+        if is_served is not False:
+            self._next_similar_s[job.engine] = begun_s + (time.monotonic() - begun_s) / _SIMILAR_CANARY_SHARE
+        return is_served
+
+    async def _serves_short_canary(self, job: InFlightRequest) -> bool:
         try:
-            status, answer = await asyncio.wait_for(self.post(job.path, body, engine), PAGE_S)
+            is_served = await self._send_canary(job, short_canary(job))
         except TimeoutError:
-            return engine.is_at_work()
+            return self._engines.engine_of(job).is_at_work()
+        return has_remote_media(job.body) if is_served is None else is_served  # the canary may not suit this route
+
+    async def _send_canary(self, job: InFlightRequest, body: bytes) -> bool | None:
+        """Return whether it is served, and None if it is refused as invalid.
+
+        errors   TimeoutError
+        """
+        try:
+            status, answer = await asyncio.wait_for(self.post(job.path, body, self._engines.engine_of(job)), PAGE_S)
         except HttpError:
             return False
         if status < 400:
-            return error_in(answer) is None
-        return failure_of(status) is Failure.INVALID and has_remote_media(job.body)  # the canary does not suit this route
+            error = next(filter(None, map(error_in, _EVENT_DATA.findall(answer) or [answer])), None)
+            if error is None:
+                return True
+            status = error.status
+        return None if failure_of(status) is Failure.INVALID else False
 
     async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         """Execute `job` into `sink` on any replica, for programs without a scheduler; return the outcome, such as SUCCESS."""

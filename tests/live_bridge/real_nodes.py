@@ -159,7 +159,7 @@ class Engine:
     @property
     def executions(self) -> int:
         """The number of requests in `asked` that are no canaries of the node."""
-        return sum(b'"Hi"' not in request.body for request in self.asked)
+        return sum(b'"Hi"' not in request.body and b"Say OK." not in request.body for request in self.asked)
 
     async def _tell(self) -> None:
         async with self._news:

@@ -315,6 +315,35 @@ async def test_an_engine_that_fails_everything_gets_one_canary(tmp_path):
         assert 1 <= canaries <= 1 + own.node.clock.now() // engine_client.CANARY_PAUSE_S
 
 
+PROSE = "Sales have risen in the north. " * 100
+FAILURES = {
+    "long prompts": (CHAT, {"messages": [{"role": "user", "content": PROSE}]}, lambda body: len(str(body)) > 1000, "failed"),
+    "long answers": (TEXT, {"prompt": "hi", "max_tokens": 200}, lambda body: body["max_tokens"] > 50, "failed"),
+    "streams": (TEXT, {"prompt": "hi", "stream": True}, lambda body: body.get("stream"), "failed"),
+    "batches": ("/v1/embeddings", {"input": ["hi"] * 8}, lambda body: isinstance(body["input"], list), "failed"),
+    "a schema": (TEXT, {"prompt": PROSE, "response_format": {"type": "json_object"}}, lambda body: "json" in str(body), "rejected"),
+    "one prompt": (TEXT, {"prompt": PROSE}, lambda body: "north" in body["prompt"], "rejected"),
+}
+
+
+@pytest.mark.parametrize("name", FAILURES)
+async def test_an_error_is_the_engines_if_it_also_fails_a_plain_request_of_that_size(tmp_path, name):
+    path, fields, fails, expected = FAILURES[name]
+
+    async def answer(request, response):
+        if fails(json.loads(request.body)):
+            response.send(500, JSON, b'{"error": {"message": "no", "code": 500}}')
+        else:
+            await whole()(request, response)
+
+    async with site(tmp_path) as own:
+        own.engines[0].script = answer
+        headers = [(b"x-api-key", b"ample"), (b"x-request-id", b"mine")]
+        with await own.client.request("POST", own.url + path, headers, json.dumps({"model": "m"} | fields).encode()):
+            (record,) = await until(lambda: own.node.node_status.requests.find(b"mine"))
+        assert record["outcome"] == expected
+
+
 @pytest.mark.parametrize(("failure", "is_own_fault"), [(Failure.ERROR, False), (Failure.INVALID, True)])
 def test_a_refused_resumption_does_not_excuse_the_engine_that_broke_the_stream(failure, is_own_fault):
     job = InFlightRequest("a", CHAT, [], b"{}", RequestInfo(PROMPT, ANSWER, True, "m", ANSWER, 0), 0.0)
