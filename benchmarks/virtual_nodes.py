@@ -91,7 +91,7 @@ def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int
 @asynccontextmanager
 async def in_virtual_time(members: Sequence["NodeProcess"]) -> AsyncIterator["Nodes"]:
     """Start nodes in this process, which must be patched. They run until it ends, and cannot be killed."""
-    from live_bridge.config import node_settings
+    from live_bridge.deployment.setup import node_settings
     from live_bridge.http.client import HttpClient
     from live_bridge.node import Node
     from live_bridge.tools.cluster.cluster_config import READY_S

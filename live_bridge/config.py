@@ -1,50 +1,36 @@
 """Settings of a node: conf/live/node.yaml, then the user's file, then the command line; the last one wins."""
 
-import json
 import os
 import re
-import shlex
 import shutil
 from collections import Counter
 from collections.abc import Container, Mapping
-from contextlib import suppress
-from dataclasses import asdict, dataclass, field, make_dataclass, replace
+from dataclasses import InitVar, asdict, dataclass, field, make_dataclass, replace
 from functools import cached_property
 from itertools import product
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from live_bridge.deployment.user_code import import_user_code
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
-from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
 from wwwserve.agents.policies.registry import TARGET_POLICY as TARGET_POLICY  # noqa: PLC0414
-from wwwserve.agents.policies.serving_setup import (
-    AS_TRAINED,
-    MISS_COST,
-    MISS_WORTH,
-    TARGET,
-    Engines,
-    PolicyCard,
-    Setup,
-    resolve_setup,
-)
 from wwwserve.agents.policies.serving_setup import ELASTIC_INTERVAL_S as ELASTIC_INTERVAL_S  # noqa: PLC0414
+from wwwserve.agents.policies.serving_setup import Setup
 from wwwserve.agents.policies.serving_setup import default_miss_cost as default_miss_cost  # noqa: PLC0414
-from wwwserve.agents.policies.training_terms import Training, read_terms
+from wwwserve.agents.policies.training_terms import read_terms
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, flatten, load_checked, read_yaml, roofline, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import source_of
-from wwwserve.conf.market_choice import MarketChoice
 from wwwserve.conf.model_shape import read_shape
 from wwwserve.conf.validation import warn_once
-from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN
-from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
+from wwwserve.games import ELASTIC, FLEET, OPEN
+from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
-from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, Positive, Range, Seconds
+from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
 from wwwserve.market.profile import EngineProfile
 from wwwserve.reserve_model import FORMULA, LEARNED, ReserveModel, load_reserve
 
@@ -265,14 +251,6 @@ class CapacitySettings:
         return ELASTIC.policy if self.miss_cost else FLEET.policy_without_target if self.miss_worth_s else FLEET.policy
 
 
-class DerivedCapacity(CapacitySettings):
-    """Its `miss_cost` comes from the policy, not from the owner."""
-
-
-class CapacityOfClass(DerivedCapacity):
-    """A policy class makes the node a provider, and the owner has not set `min_running`."""
-
-
 @dataclass(frozen=True)
 class TokenPrice:
     prompt: Annotated[float, Range(0.0, 1e9, "credits per million tokens")]
@@ -432,8 +410,16 @@ class NodeSettings:
     engines: list[Any] = field(default_factory=list)
     capacity: CapacitySettings = field(default_factory=CapacitySettings)
     trade: TradeSettings = field(default_factory=TradeSettings)
+    if TYPE_CHECKING:
+        setup: Setup | None = None
+        """What `node_settings` has added to the owner's settings. `replace` keeps it; `asdict` and `==` leave it out."""
+    else:
+        setup: InitVar[Any] = None
 
-    def __post_init__(self) -> None:
+    def __post_init__(self, setup: object = None) -> None:  # noqa: RUF033 - the type checker sees no InitVar
+        if not isinstance(setup, Setup | None):
+            raise ValueError("setup is not a setting; leave it out")  # noqa: TRY004 - validation reports only a ValueError
+        object.__setattr__(self, "setup", setup)
         engines = self._listed_engines()
         if real := self.time_scale != 1.0 and next((engine.kind for engine in engines if not engine.is_fake), ""):
             raise ValueError(f"time_scale must be 1 with a real engine (engine.kind is {real}), got {self.time_scale:g}")
@@ -507,6 +493,10 @@ class NodeSettings:
             if self.capacity.min_running and len(sharing) == len(engines):
                 rule = f"capacity.min_running is {self.capacity.min_running}, so its engines would all have to run"
                 raise ValueError(f"{place}, but {rule}; set that to 0, or leave it out")
+
+    def is_derived(self, key: str) -> bool:
+        """Return whether the value of a full key comes from the policy or the market, and not from the owner."""
+        return self.setup is not None and key in self.setup.settings and self.setup.settings[key] == attrgetter(key)(self)
 
     def per_engine(self) -> list["NodeSettings"]:
         """Return these settings once for each engine, with that one as `engine`."""
@@ -629,169 +619,9 @@ def _agreed_settings(path: Path) -> dict[str, Any]:
         return {}
 
 
-def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:
-    """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and validate the result.
-
-    errors   ConfigError that names the source of the invalid value
-    """
-    settings = merged_settings(file, overrides)
-    chosen = given_keys(file, overrides)
-    setup = _setup_of(settings, chosen)
-    settings = _with_setup(settings, setup, chosen)
-    if settings.capacity.reserve:
-        settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
-    if "policy" not in chosen:
-        settings = replace(settings, policy=_default_policy(settings, setup.terms))
-    if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
-        waits = settings.limits.wait_for_start is not False
-        return replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
-    return settings
-
-
 def given_keys(file: Path | None, overrides: Mapping[str, Any]) -> set[str]:
     """Return the keys that the operator has set."""
     return {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
-
-
-def node_market(settings: NodeSettings, chosen: Container[str]) -> MarketChoice:
-    return _setup_of(settings, chosen).market
-
-
-def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
-    values = dict(flatten(asdict(settings)))
-    given = {key: value for key, value in values.items() if key in chosen or key.partition(".")[0] in chosen}
-    given |= {key: values[key] for key in (AS_TRAINED, MISS_COST, MISS_WORTH, TARGET) if values[key]}  # also from edited defaults
-    listed = [one.engine for one in settings.per_engine()]
-    are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
-    folder, default = Path(settings.data_dir), defaults()["market"]
-    founds_network = settings.members.address is not None and "market" not in chosen and not _stored_market(folder, default)
-    is_card_required = settings.capacity.as_trained or founds_network
-    cards = [_card_of(settings.policy, is_required=is_card_required)] if "policy" in chosen else []
-    training = cards[0].training or cards[0].fleet_training if cards else None
-    if cards and settings.capacity.as_trained and "market" not in chosen:
-        stored = _market_of_ledger(folder, default)
-        if stored and training and not _needs_stored_market(settings, stored, training, is_fleet=not cards[0].training):
-            stored = None
-    else:
-        stored = _stored_market(folder, default)
-    return resolve_setup(
-        "serve" if settings.members.address is None else "serve --public",
-        cards,
-        given,
-        stored,
-        default_market=default,
-        engines=Engines(len(listed), settings.may_release, are_fake),
-    )
-
-
-def _with_setup(settings: NodeSettings, setup: Setup, chosen: Container[str]) -> NodeSettings:
-    changes: dict[str, Any] = {"market": setup.market.name}
-    sections: dict[str, dict[str, Any]] = {}
-    for key, value in setup.settings.items():
-        section, dot, name = key.partition(".")
-        if dot:
-            sections.setdefault(section, {})[name] = value
-        else:
-            changes[key] = value
-    try:
-        changes |= {name: replace(getattr(settings, name), **values) for name, values in sections.items()}
-        if MISS_COST in setup.settings:
-            is_class = "policy" in chosen and CLASS.fullmatch(split_quote(settings.policy)[0])
-            kind = CapacityOfClass if is_class and "capacity.min_running" not in chosen else DerivedCapacity
-            changes["capacity"] = kind(**asdict(changes["capacity"]))
-        return replace(settings, **changes)
-    except ValueError as error:
-        source = f"the card of {settings.policy} does not fit this node's settings"
-        raise ConfigError(f"{AS_TRAINED}: {source}: {error}; set that key yourself") from None
-
-
-def _stored_market(folder: Path, default: str) -> str | None:
-    if os.access(folder / NETWORK_FILE, os.F_OK):
-        return str(folder / TERMS_FILE)
-    if os.access(folder / "node.key", os.F_OK) and not os.access(folder / QUOTES_MARK, os.F_OK):
-        return "wwwserve"
-    if os.access(folder / "node.key", os.F_OK) and os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
-        return str(folder / TRAINED_TERMS_FILE)
-    return default if os.access(folder / "ledger.key", os.F_OK) else None  # a ledger keeps its terms
-
-
-def _market_of_ledger(folder: Path, default: str) -> str | None:
-    """Return the market to which a folder is bound. If that is not recorded, the ledger refuses other terms when it opens."""
-    stored = _stored_market(folder, default)
-    if os.access(folder / NETWORK_FILE, os.F_OK):
-        return stored
-    if not os.access(folder / "ledger.key", os.F_OK):
-        return None
-    if stored == str(folder / TRAINED_TERMS_FILE):
-        return stored
-    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError):
-        last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
-        read_terms(last)
-        return last
-    return None if stored == default else stored
-
-
-class StoredTermsError(ConfigError):
-    """A data folder has other terms than the card that its node is to follow."""
-
-
-def _needs_stored_market(settings: NodeSettings, stored: str, training: Training, *, is_fleet: bool) -> bool:
-    """Return False if a shipped market has the stored terms. A fleet runs in any market.
-
-    errors   StoredTermsError
-    """
-    from live_bridge.ledger.chain import LEDGER_TERMS
-
-    is_member = os.access(Path(settings.data_dir, NETWORK_FILE), os.F_OK)
-    changed = training.market_difference(read_terms(stored), LEDGER_TERMS if is_member else ())
-    if changed and not is_fleet:
-        way_out = "use a new data_dir"
-        if is_member:
-            way_out = f"have the keeper run `live_bridge members amend {training.market_name or 'FILE.yaml'}`, {way_out}"
-        raise StoredTermsError(
-            f"{AS_TRAINED}: {settings.data_dir} keeps other terms than the training of {settings.policy}, which had {changed}; "
-            f"{way_out}, or keep the stored terms with {shlex.quote(f'market={stored}')}"
-        )
-    return bool(is_member or changed or not training.market_name)
-
-
-def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
-    """Return the policy of the first row that applies, or else that of conf/live/node.yaml."""
-    rows = (
-        (terms.payment and settings.capacity.miss_cost and terms.markups != PRICE_LEVELS, ELASTIC.policy),  # it sets no prices
-        (terms.payment and settings.capacity.miss_cost and settings.capacity.target, OPEN.policy),
-        (terms.payment and settings.capacity.miss_cost, OPEN.policy_without_target),
-        (settings.may_release, settings.capacity.default_policy),
-        (not terms.quote_peers, f"policies_trained/{DISPATCH.policy}"),
-    )
-    return next((policy for applies, policy in rows if applies), settings.policy)
-
-
-def advised_policy(settings: NodeSettings, terms: MarketConfig) -> str:
-    """Return the policy that the node would run if its owner had named none."""
-    if isinstance(settings.capacity, DerivedCapacity):
-        settings = replace(settings, capacity=replace(settings.capacity, miss_cost=None))
-    chosen = ("market",)
-    settings = _with_setup(settings, _setup_of(settings, chosen), chosen)
-    return _default_policy(replace(settings, policy=defaults()["policy"]), terms)
-
-
-def _card_of(policy: str, *, is_required: bool) -> PolicyCard:
-    try:
-        card = PolicyCard.read(policy)
-    except ConfigError:
-        if is_required:
-            raise
-        card = PolicyCard(policy)  # loading the policy reports it
-    return replace(card, price_check=_sets_prices)
-
-
-def _sets_prices(policy: str) -> bool:
-    name = split_quote(policy)[0]
-    if CLASS.fullmatch(name):
-        with suppress(ConfigError):  # loading the policy reports it, and other commands do not need the class
-            return getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION
-    return sets_prices(policy)
 
 
 SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judges": 1}
@@ -873,7 +703,7 @@ def reloaded_settings(now: NodeSettings, fresh: NodeSettings) -> NodeSettings:
     """
     sections = {"capacity", "trade", *(key.partition(".")[0] for key in AT_ONCE)}
     try:
-        return replace(now, **{name: getattr(fresh, name) for name in sections})
+        return replace(now, setup=fresh.setup, **{name: getattr(fresh, name) for name in sections})
     except ValueError as error:
         raise ConfigError(f"{error}; restart the node to apply {needs_restart(now, fresh)}") from None
 

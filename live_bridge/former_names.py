@@ -60,7 +60,7 @@ class _Late:
 
 def _context(overrides: dict[str, Any], **parts: Any) -> SimpleNamespace:
     """Make as much of a NodeContext as the former arguments hold."""
-    return SimpleNamespace(settings=resolve_name("live_bridge.config:node_settings")(None, overrides), **parts)
+    return SimpleNamespace(settings=resolve_name("live_bridge.deployment.setup:node_settings")(None, overrides), **parts)
 
 
 def _status(add_event: Callable[[str], None]) -> SimpleNamespace:
@@ -279,6 +279,10 @@ _SGLANG = ("sglang:num_running_reqs",), ("sglang:num_queue_reqs",), ("sglang:tok
 _DRAINING = property(lambda self: self._status.draining, lambda self, value: setattr(self._status, "draining", value))
 FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.api.auth": {"read": {"place": "source"}},
+    "live_bridge.config": {
+        name: f"live_bridge.deployment.setup:{name}"
+        for name in ("StoredTermsError", "advised_policy", "node_market", "node_settings")
+    },
     "live_bridge.engine.adapters": {"EngineLoad": 5},
     "live_bridge.engine.fake.requests": {"CompletionRequest": 9},
     "live_bridge.execution.request": {"RequestInfo": 6},
@@ -296,6 +300,7 @@ FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.scheduler.policy_runner": {"PolicyDecision": 2},
     "live_bridge.scheduler.replay": {"replay": {"place": "source"}},
     "live_bridge.scheduler.requests": {"SchedulerConfig": 7},
+    "live_bridge.tools.check.control": {"TUNED_RULE": "wwwserve.games:OPEN.rival"},
     "live_bridge.tools.cluster.cluster_config": {"ClusterConfig": 7},
     "live_bridge.tools.traffic.replay": {"LiveRun": 5},
     "live_bridge.tools.traffic.scenario": {"ProviderSpec": 4, "RunResult": 4, "Episode": 11},

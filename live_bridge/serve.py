@@ -24,10 +24,9 @@ from live_bridge.config import (
     given_keys,
     load_terms,
     merged_settings,
-    node_market,
-    node_settings,
     setting_docs,
 )
+from live_bridge.deployment.setup import node_market, node_settings
 from live_bridge.event_loop import raise_open_file_limit, run_loop
 from live_bridge.memory import releasing_memory
 from live_bridge.private_files import write_private

@@ -7,7 +7,8 @@ from typing import Any
 import orjson
 
 from live_bridge.config import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
-from live_bridge.config import NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings, node_settings
+from live_bridge.config import NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from wwwserve.conf import flatten
 

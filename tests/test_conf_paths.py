@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from wwwserve.conf import load
 
 

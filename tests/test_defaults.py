@@ -6,7 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, defaults, node_settings
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, defaults
+from live_bridge.deployment.setup import node_settings
 from live_bridge.tools import local_market
 from live_bridge.tools.check import cli as check
 from live_bridge.tools.check.experiment import read_cluster

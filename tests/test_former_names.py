@@ -174,7 +174,7 @@ import live_bridge, wwwserve
 for tables in wwwserve.former_names, live_bridge.former_names:
     tables.FORMER.clear()
     tables.MOVED.clear()
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.node import Node
 
 run = wwwserve.configure(wwwserve.RunConfig, sys.argv[1:])

@@ -30,7 +30,8 @@ import pytest
 import yaml
 
 from live_bridge.cli import main
-from live_bridge.config import TERMS_FILE, load_terms, node_settings
+from live_bridge.config import TERMS_FILE, load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.network.joining import enrol
 from live_bridge.network.roster import Roster
 from live_bridge.tools.cluster.local_cluster import reserve_ports

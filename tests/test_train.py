@@ -15,7 +15,8 @@ import pytest
 import torch
 import yaml
 
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from tests.serve import serve
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import cli

@@ -230,11 +230,19 @@ def _toggle_burst(w: Any, g: int, place: Any = None, driver: Any = None, *, spec
     resolve_name("wwwserve.envs.demand.workload:switch_burst")(w, g, spec if place is None else place, driver)
 
 
+def _resolve_setup(command: str, cards: Any, given: Any, stored: Any = None, *, scenario: Any = None, **of_node: Any) -> Any:
+    today = import_module("wwwserve.agents.policies.serving_setup")
+    if command == "compare":
+        return today.local_market_setup(cards, given, scenario or {})
+    return today.node_setup(cards[0] if cards else None, given, stored, is_public=command == "serve --public", **of_node)
+
+
 FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
     "wwwserve.agents.policies.export": {"CHECKED_ROWS": 10_000},
+    "wwwserve.agents.policies.serving_setup": {"resolve_setup": _resolve_setup},
     "wwwserve.agents.training.algorithms.league": {"Market": "wwwserve.envs.mixture:TrainingBatch"},
     "wwwserve.agents.training.algorithms.mappo": {
         name: f"wwwserve.agents.training.nn.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")

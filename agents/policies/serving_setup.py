@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal, Self
+from typing import Any, Self
 
 from wwwserve.agents.policies.registry import CARD_FILE, advised_reserve, folder_of, read_card, sets_prices
 from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, training_in
@@ -74,33 +74,29 @@ class Engines:
 class Setup:
     market: MarketChoice
     terms: MarketConfig
-    settings: dict[str, Any] = field(default_factory=dict)  # to add, by full key: a node's, or a scenario's for `compare`
+    settings: dict[str, Any] = field(default_factory=dict)  # to add, by full key: a node's, or a scenario's for a local market
     training: Training | None = None  # whose market and scenario the command follows
     adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
+    policy: str | None = None  # the default that a node has chosen; None = the user has named one
 
 
-def resolve_setup(
-    command: Literal["serve", "serve --public", "compare"],
-    cards: Sequence[PolicyCard],
+def node_setup(
+    card: PolicyCard | None,
     given: Mapping[str, Any],
     stored: str | None = None,
     *,
+    is_public: bool = False,
     default_market: str | None = None,
     engines: Engines = Engines(),
-    scenario: Mapping[bool, Mapping[str, Any]] | None = None,
 ) -> Setup:
-    """Return the market, and the settings that the user has left open.
+    """Return a node's market, and the settings that its owner has left open.
 
-    command    `compare` also stands for `up` and `check`
-    cards      of the policies that the user has named
-    given      the user's settings by full key, which always win
-    stored     the market of an invite or a data folder
-    scenario   of `compare`, by whether its market is elastic; None = that of the card
-    errors     ConfigError
+    card     of the policy that the owner has named
+    given    the owner's settings by full key, which always win
+    stored   the market of an invite or a data folder
+    errors   ConfigError
     """
-    if command == "compare":
-        return _local_market_setup(cards, given, scenario or {})
-    card = cards[0] if cards else None
+    command = "serve --public" if is_public else "serve"
     market = _node_market(command, card, given, stored, default_market or DEFAULT_MARKETS["serve"])
     followed = (card.training or card.fleet_training) if card and given.get(AS_TRAINED) else None
     terms = followed.terms if followed and market.source == "card" else read_terms(market.name)
@@ -249,8 +245,14 @@ def _fleet_limits(door: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str
     return settings
 
 
-def _local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], scenario: Mapping[bool, Mapping[str, Any]]) -> Setup:
-    """The first policy with a training sets the market, or else a rule that needs one."""
+def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], scenario: Mapping[bool, Mapping[str, Any]]) -> Setup:
+    """Return the market of `compare`, `up` or `check`, and the settings that the user has left open.
+
+    cards      of the named policies; the first with a training sets the market, or else a rule that needs one
+    given      the user's settings by full key, which always win
+    scenario   by whether its market is elastic; empty = that of the card
+    errors     ConfigError
+    """
     training = next((card.training for card in cards if card.training), None)
     markets = {card.name: game_of(card.training.market).market for card in cards if card.training}
     markets = markets or {card.name: "open" for card in cards if card.sets_prices}

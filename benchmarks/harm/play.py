@@ -17,7 +17,8 @@ from benchmarks.harm.parsers import ParsingEngineServer
 from benchmarks.harm.situations import OBJECTIVES, Flow, Situation
 from benchmarks.virtual_loop import ThreadlessLoop
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, load_profile, node_settings
+from live_bridge.config import NodeSettings, load_profile
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import SPREAD
 from live_bridge.event_loop import run_loop
 from live_bridge.execution.answer_events import EVENT, has_output

@@ -4,11 +4,13 @@ import math
 import shlex
 from collections.abc import Iterator
 
-from live_bridge.config import ELASTIC_POLICY, CapacityOfClass, NodeSettings, advised_policy, default_miss_cost, is_pool, load_terms
+from live_bridge.config import ELASTIC_POLICY, NodeSettings, default_miss_cost, is_pool, load_terms
+from live_bridge.deployment.setup import advised_policy
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.training_terms import Training, advice_in, training_in, training_of
 from wwwserve.agents.policies.policy import LoadedPolicy, card_of
-from wwwserve.agents.policies.registry import FORMULA
+from wwwserve.agents.policies.registry import CLASS, FORMULA, split_quote
+from wwwserve.agents.policies.serving_setup import MISS_COST
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -29,7 +31,8 @@ def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketC
             f"set capacity.miss_cost={default_miss_cost(terms):g} "
             f"capacity.target_attainment={capacity.target or TARGET_ATTAINMENT:g} capacity.min_running=0"
         )
-    if isinstance(capacity, CapacityOfClass) and capacity.min_running == 0 and settings.may_release:
+    is_provider_class = settings.is_derived(MISS_COST) and CLASS.fullmatch(split_quote(settings.policy)[0])
+    if is_provider_class and settings.is_derived("capacity.min_running") and capacity.min_running == 0 and settings.may_release:
         yield (
             f"{policy.name} runs as a provider, so it may release this node's only engine; "
             "set capacity.min_running=1 to keep that running, or 0 to allow it"

@@ -6,11 +6,12 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import NodeSettings, given_keys, load_terms, node_settings
+from live_bridge.config import NodeSettings, given_keys, load_terms
 from live_bridge.deployment.policy_warnings import policy_warnings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.scheduler.policy_runner import load_policy
-from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, MISS_WORTH, PolicyCard, resolve_setup
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, MISS_WORTH, PolicyCard, node_setup
 from wwwserve.conf import ConfigError
 
 _OF_CARD = ("market", "decision_interval_s", "capacity.reserve", "capacity.headroom", MISS_COST, MISS_WORTH)
@@ -39,7 +40,7 @@ def suiting_overrides(settings: NodeSettings, file: Path | None, overrides: Mapp
             return current
         return [*policy_warnings(policy, other, other_terms)]
 
-    trained = resolve_setup("serve", [card], {AS_TRAINED: True})
+    trained = node_setup(card, {AS_TRAINED: True})
     in_file = given_keys(file, {})
     values = {key: value for key, value in overrides.items() if key not in _OF_CARD} | {AS_TRAINED: True}
     of_card = {"market": trained.market.name, "decision_interval_s": trained.settings.get("decision_interval_s")}

@@ -14,17 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import (
-    RELOADED_OF_ENGINE,
-    DerivedCapacity,
-    EngineSettings,
-    NodeSettings,
-    advised_policy,
-    default_miss_cost,
-    engine_profile,
-    load_profile,
-)
+from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, default_miss_cost, engine_profile, load_profile
 from live_bridge.context import NodeContext
+from live_bridge.deployment.setup import advised_policy
 from live_bridge.engine.billing import Bill
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.description import DescriptionFile
@@ -43,6 +35,7 @@ from live_bridge.http.server import HttpServer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.training_terms import DEFAULT_RATE
+from wwwserve.agents.policies.serving_setup import MISS_COST
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
@@ -71,6 +64,7 @@ class EngineManager:
         self.engines: list[EngineController] = []
         self._exits: dict[EngineController, AsyncExitStack] = {}  # also of those that are being removed
         self._capacity, self._shared_gpus = node.settings.capacity, node.settings.shared_gpus
+        self._is_miss_cost_derived = node.settings.is_derived(MISS_COST)
         self._state_file = StateFile(Path(node.settings.data_dir))
         self._description = DescriptionFile(Path(node.settings.data_dir))
         self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self._tell)
@@ -160,6 +154,7 @@ class EngineManager:
 
     def _set_limits(self, settings: NodeSettings) -> None:
         capacity = self._capacity = settings.capacity
+        self._is_miss_cost_derived = settings.is_derived(MISS_COST)
         limits = limits_for(settings, at_start=self._node.settings)
         self._reserve.model = reserve_model_for(settings)
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
@@ -279,10 +274,9 @@ class EngineManager:
     @property
     def _own_miss_cost(self) -> float | None:
         """What a miss costs the owner. Where providers set prices, that follows the network's rate unless the owner sets it."""
-        capacity = self._capacity
-        if isinstance(capacity, DerivedCapacity) and self._runner.config.terms.payment:
+        if self._is_miss_cost_derived and self._runner.config.terms.payment:
             return self.miss_cost
-        return capacity.miss_cost
+        return self._capacity.miss_cost
 
     def describe(self) -> None:
         """Tell the scheduler what has changed of the engines' settings, start times and models."""

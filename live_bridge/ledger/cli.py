@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge import control
-from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, TRAINED_TERMS_FILE, NodeSettings, is_url, node_settings
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, TRAINED_TERMS_FILE, NodeSettings, is_url
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.state_file import STATE_FILE
 from live_bridge.errors import UserError
 from live_bridge.factory import client_for, limits_of, server_certificate

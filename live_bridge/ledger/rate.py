@@ -7,13 +7,14 @@ from typing import Annotated, Self
 
 from pydantic import BaseModel, Field
 
-from live_bridge.config import DerivedCapacity, NodeSettings, load_terms
+from live_bridge.config import NodeSettings, load_terms
 from live_bridge.encoding import canonical_bytes
 from live_bridge.errors import UserError
 from live_bridge.identity import Identity, verify
 from live_bridge.private_files import write_private
 from live_bridge.stored_settings import joined_url
 from live_bridge.training_terms import DEFAULT_RATE
+from wwwserve.agents.policies.serving_setup import MISS_COST
 
 FILE = "rate.json"
 OWN_FILE = "own-rate.json"
@@ -52,7 +53,7 @@ def implied_rates(settings: NodeSettings, *, with_policy: bool = True) -> dict[s
     capacity, rates = settings.capacity, {}
     if settings.ledger.credits_per_unit:
         rates["ledger.credits_per_unit"] = settings.ledger.credits_per_unit
-    is_derived = isinstance(capacity, DerivedCapacity)
+    is_derived = settings.is_derived(MISS_COST)
     if capacity.miss_cost and (with_policy or not is_derived):
         source = f"the training of policy {settings.policy}" if is_derived else "capacity.miss_cost"
         rates[source] = max(load_terms(settings.market).miss_price, 1e-9) / capacity.miss_cost

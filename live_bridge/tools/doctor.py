@@ -16,17 +16,9 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import (
-    NETWORK_FILE,
-    EngineSettings,
-    NodeSettings,
-    defaults,
-    is_pool,
-    load_profile,
-    load_terms,
-    node_settings,
-)
+from live_bridge.config import NETWORK_FILE, EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
 from live_bridge.deployment.loading import load_deployment
+from live_bridge.deployment.setup import node_settings
 from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved

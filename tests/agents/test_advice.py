@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.evaluation.served import Deployment, ServedResult, control, play_served
 from wwwserve.agents.policies.registry import OPEN_POLICY

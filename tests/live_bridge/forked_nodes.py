@@ -8,7 +8,8 @@ from multiprocessing import get_context
 from typing import Any
 
 from live_bridge import cli
-from live_bridge.config import load_profile, load_terms, node_settings
+from live_bridge.config import load_profile, load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import LocalCluster, NodeProcess
 
 COMMAND = (sys.executable, "-m", "live_bridge")

@@ -40,7 +40,8 @@ def body_of(clients, number):
 
 async def play(seed, folder):
     from live_bridge.clock import Clock
-    from live_bridge.config import load_profile, node_settings
+    from live_bridge.config import load_profile
+    from live_bridge.deployment.setup import node_settings
     from live_bridge.engine.fake import requests, server
     from live_bridge.http.client import HttpClient
     from live_bridge.http.server import HttpServer

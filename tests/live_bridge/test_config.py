@@ -1,7 +1,9 @@
 """Settings of a node: defaults, a file, the command line, in this order; every error is named with place, key, rule and value."""
 
 import argparse
+import pickle
 import re
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +22,10 @@ from live_bridge.config import (
     load_profile,
     load_terms,
     needs_restart,
-    node_settings,
+    reloaded_settings,
     setting_docs,
 )
+from live_bridge.deployment.setup import node_settings
 from wwwserve.conf import ConfigError
 
 ROOT = Path(__file__).parents[2]
@@ -311,3 +314,14 @@ def test_one_objective_applies_to_all_offered_tiers():
 def test_a_tpot_that_looks_like_milliseconds_gets_a_warning(caplog):
     assert node_settings(None, {"tpot_s.flex": 51}).tpot_s.flex == 51.0
     assert "write 0.051" in caplog.text
+
+
+def test_the_setup_follows_a_copy_and_a_reload_but_is_no_setting():
+    derived, own = settings(market="open"), settings(market="open", capacity__miss_cost=0.5)
+    assert derived.setup.policy == derived.policy
+    assert pickle.loads(pickle.dumps(derived.per_engine()[0])).is_derived("capacity.miss_cost")
+    assert not reloaded_settings(derived, own).is_derived("capacity.miss_cost")
+    assert reloaded_settings(own, derived).is_derived("capacity.miss_cost")
+    assert "setup" not in asdict(derived)
+    with pytest.raises(ConfigError, match="command line: setup is not a setting"):
+        settings(setup="mine")

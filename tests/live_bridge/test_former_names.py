@@ -10,7 +10,8 @@ from live_bridge.api.proxy import with_priority
 from live_bridge.api.request import InFlightRequest
 
 from live_bridge import factory
-from live_bridge.config import ApiSettings, EngineSettings, EventLogSettings, node_settings
+from live_bridge.config import ApiSettings, EngineSettings, EventLogSettings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.duels.coordinator import DuelRun
 from live_bridge.engine.fake.requests import CompletionRequest
 from live_bridge.errors import UserError

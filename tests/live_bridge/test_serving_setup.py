@@ -13,10 +13,11 @@ import pytest
 import yaml
 
 from live_bridge import serve
-from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, node_settings
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.policy_warnings import policy_warnings
 from live_bridge.deployment.reloading import reload_deployment
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.stored_settings import stored_overrides

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge import cli
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_engine, describe_settings
 from live_bridge.errors import UserError
 from live_bridge.ledger import rate

@@ -9,7 +9,7 @@ import yaml
 
 from benchmarks.plan import latency
 from benchmarks.plan.models import QWEN_30B
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from tests.model_files import write_model
 from wwwserve.agents.policies.policy import load
 from wwwserve.cli import main

@@ -227,7 +227,7 @@ def objectives_of(slo_s: Any, ttft_s: Any, tpot_s: Any) -> dict[int, Objective]:
 
 def from_config(file: Path, folder: Path | None = None) -> Fleet:
     """Read a node's settings; all of its engines count."""
-    from live_bridge.config import node_settings
+    from live_bridge.deployment.setup import node_settings
     from live_bridge.engine.description import describe_engine, describe_settings
 
     settings = node_settings(file, {})

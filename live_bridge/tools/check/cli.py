@@ -15,7 +15,8 @@ from pathlib import Path
 
 import yaml
 
-from live_bridge.config import OPEN_POLICY, node_settings
+from live_bridge.config import OPEN_POLICY
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.engine.process import MADE_PYTHON, LaunchError, try_lock
 from live_bridge.engine.prometheus import MetricsError

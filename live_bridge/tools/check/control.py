@@ -7,13 +7,12 @@ from statistics import fmean
 
 from live_bridge.tools.check import sizing
 from live_bridge.tools.check.experiment import Experiment
+from wwwserve.games import OPEN
 from wwwserve.reserve_model import LEARNED
 
 OPEN_CANDIDATES = "constant:4-1-0-1", "constant:4-2-0", "constant:4-1-4", "random"
 """Two release whenever they may, at a low and at the middle price. The third never releases."""
 FIXED_PRICE_CANDIDATES = "constant:4-1-0", *OPEN_CANDIDATES[1:]
-TUNED_RULE = "tuned_pricing_rule"
-"""The best rule that a node can run in the default scenario. It needs a market in which providers set prices."""
 CHOICE_SAMPLES = 16
 _RESERVE_KEYS = "env.limits.reserve=", "node.capacity.reserve=", "env.limits.headroom=", "node.capacity.headroom="
 
@@ -50,16 +49,16 @@ async def simulate_reserve_alone(
 async def simulate_tuned_rule(
     experiment: Experiment, profiles: Sequence[str], episode_s: float, samples: sizing.Samples, folder: Path
 ) -> sizing.Samples:
-    """Return the policy's gains over the rule, on the episodes of `samples`.
+    """Return the policy's gains over the open market's rival, on the episodes of `samples`.
 
     The rule has the policy's limits. If those only veto, it plays without `as_trained` too, and gets the better result.
     """
-    [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[TUNED_RULE]))["played"]
+    [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[OPEN.rival]))["played"]
     limits = {}
     if samples.get("env", {}).get("limits", {}).get("as_trained"):
         plain = replace(experiment, settings=[*experiment.settings, "env.limits.as_trained=false"])
-        [other] = (await sizing.simulate(plain, profiles, episode_s, folder, policies=[TUNED_RULE]))["played"]
+        [other] = (await sizing.simulate(plain, profiles, episode_s, folder, policies=[OPEN.rival]))["played"]
         if fmean(other["welfare"]) > fmean(played["welfare"]):
             played, limits = other, {"is_without_switch": True}
     pairs = zip(samples["played"][0]["welfare"], played["welfare"], strict=True)
-    return {"name": TUNED_RULE, "gains": [policy - rule for policy, rule in pairs]} | limits
+    return {"name": OPEN.rival, "gains": [policy - rule for policy, rule in pairs]} | limits

@@ -16,7 +16,8 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms, node_settings
+from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
@@ -27,7 +28,7 @@ from live_bridge.tools.traffic.scenario import Episode, ProviderSpec, simulate
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider
 from wwwserve.agents.policies.serving_setup import NODE_WORD as NODE_WORD  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.serving_setup import OF_LIMITS as OF_LIMITS  # noqa: PLC0414
-from wwwserve.agents.policies.serving_setup import PolicyCard, resolve_setup
+from wwwserve.agents.policies.serving_setup import PolicyCard, local_market_setup
 from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths
@@ -269,7 +270,7 @@ def _market_and_scenario(
     follows_scenario = any(card.training for card in cards) and not args.scenario and "env" not in given
     names = {True: args.scenario or ELASTIC_SCENARIO, False: args.scenario or SCENARIO}
     scenarios = {is_elastic: _scenario_values(given.get("env") or name) for is_elastic, name in names.items()}
-    setup = resolve_setup("compare", cards, values, scenario=None if follows_scenario else scenarios)
+    setup = local_market_setup(cards, values, {} if follows_scenario else scenarios)
     is_elastic = bool(values.get("market.elastic", load_terms(setup.market.name).elastic))
     if policies:
         warn_once(str(setup.market))

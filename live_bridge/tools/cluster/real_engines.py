@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, node_settings
+from live_bridge.config import NodeSettings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.driver import SLEEP_ADVICE, EngineDriver
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.process import check_paced, launch_args

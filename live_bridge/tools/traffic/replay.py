@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from live_bridge.clock import Clock
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import AuditFailure, audit_url
 from live_bridge.tools.cluster import real_engines

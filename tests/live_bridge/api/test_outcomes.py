@@ -17,7 +17,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.trace import SpanKind
 from prometheus_client.parser import text_string_to_metric_families
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine import client as engine_client
 from live_bridge.execution import outcome, retry
 from live_bridge.execution.attempt import INTERRUPTED, Failure

@@ -12,7 +12,8 @@ import orjson
 
 from live_bridge import control
 from live_bridge.clock import Clock
-from live_bridge.config import engine_profile, node_settings
+from live_bridge.config import engine_profile
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, send_error

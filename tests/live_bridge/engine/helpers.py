@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 from live_bridge.clock import Clock
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.pool import EnginePool
 from tests.live_bridge.real_nodes import Engine, calm, running_nodes

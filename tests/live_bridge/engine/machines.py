@@ -8,7 +8,8 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, patch
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.periodic import PeriodicTasks, every
 from live_bridge.engine.process import DeepGemmFallback

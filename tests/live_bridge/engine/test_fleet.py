@@ -14,8 +14,8 @@ import pytest
 import yaml
 
 from live_bridge import serve
-from live_bridge.config import node_settings
 from live_bridge.control import command
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.driver import LAUNCH_LOG, EngineDriver
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.errors import UserError

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.reserve import HISTORY_FILE, LearnedReserve
 from live_bridge.observability.capacity import capacity_report
 from live_bridge.observability.metrics import GaugeValues, NodeMetrics

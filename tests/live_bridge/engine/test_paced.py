@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from live_bridge.config import load_profile, node_settings
+from live_bridge.config import load_profile
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.paced.pace import Chunk, Pace, StepClock, lag_warning, step_s
 from live_bridge.engine.process import LaunchError, check_paced, launch_args
 from wwwserve.conf import ConfigError

@@ -16,7 +16,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge import factory
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.monitor import engine_key
 from live_bridge.engine.process import DeepGemmFallback, EngineProcess, LaunchError, command, environment_of

@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile, node_settings
+from live_bridge.config import load_profile
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.learner import FILE, RELEASED_TRIAL_S, RIVAL_TRIAL_S, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
 from live_bridge.engine.monitor import EngineMonitor

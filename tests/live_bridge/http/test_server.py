@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from benchmarks.measure import resident_bytes
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.factory import limits_of
 from live_bridge.http.parser import Refusal, split_target
 from live_bridge.http.server import HELD_BYTES, fixed_headers

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge.cli import main as command
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.ledger import sqlite
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.rate import FILE, SignedRate, rate_conflicts

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.identity import Identity
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.chain import ChainError, from_json, genesis_entry, is_signed, read_genesis, sign_receipt, to_json

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from live_bridge.cli import main
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.identity import Identity, load
 from live_bridge.network import link
 from live_bridge.network.joining import enrol

@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge import factory
-from live_bridge.config import node_settings
 from live_bridge.control import command
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import load

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge import cli, control
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import load

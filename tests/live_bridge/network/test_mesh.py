@@ -12,7 +12,8 @@ import orjson
 import pytest
 
 from live_bridge import cli
-from live_bridge.config import PROVIDER_POLICY, TERMS_FILE, load_terms, node_settings
+from live_bridge.config import PROVIDER_POLICY, TERMS_FILE, load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import ConnectFailed, Request

@@ -8,7 +8,8 @@ from urllib.parse import quote
 
 import pytest
 
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.execution.assignment import Local, Peer
 from live_bridge.execution.record import MAX_ID_BYTES, MAX_STEPS
 from live_bridge.http.types import Request, header_of

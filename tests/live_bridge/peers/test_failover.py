@@ -8,7 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from live_bridge.api.market_loop import MarketLoop
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.speed import Served
 from live_bridge.execution.attempt import Attempt, Failure

@@ -9,7 +9,8 @@ import orjson
 import pytest
 
 from live_bridge import factory
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.execution import conversations
 from live_bridge.peers import quotes
 from live_bridge.peers.client import _UnsignedError

@@ -12,8 +12,9 @@ import pytest
 import yaml
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
 from live_bridge.deployment.loading import load_deployment
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.periodic import PeriodicTasks
 from live_bridge.engine.reserve import HISTORY_FILE, LearnedReserve, reserve_model_for

@@ -14,7 +14,7 @@ import pytest
 
 import wwwserve
 from benchmarks.virtual_schedulers.network import Network, Node, fixed_price
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX, VERDICTS, Scheduler, SchedulerConfig

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import doctor

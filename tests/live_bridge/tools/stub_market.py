@@ -15,7 +15,8 @@ import uvloop
 import yaml
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile, load_terms, node_settings
+from live_bridge.config import load_profile, load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Headers, Request

@@ -12,7 +12,8 @@ import pytest
 from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
-from live_bridge.config import engine_profile, load_profile, node_settings
+from live_bridge.config import engine_profile, load_profile
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.periodic import every
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report, sizing

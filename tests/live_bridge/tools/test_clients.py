@@ -10,7 +10,8 @@ import pytest
 import yaml
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile, node_settings
+from live_bridge.config import load_profile
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.requests import parse_completion_request
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.execution.conversations import Conversations

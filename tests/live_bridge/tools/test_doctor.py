@@ -11,7 +11,8 @@ import pytest
 import yaml
 
 from live_bridge import cli
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
 from live_bridge.identity import load

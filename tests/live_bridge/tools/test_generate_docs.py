@@ -12,7 +12,8 @@ import pytest
 import yaml
 
 from live_bridge.cli import JOBS
-from live_bridge.config import FIRST, defaults, flatten, node_settings
+from live_bridge.config import FIRST, defaults, flatten
+from live_bridge.deployment.setup import node_settings
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.serve import overrides
 from live_bridge.tools import generate_docs

@@ -16,7 +16,7 @@ import pytest
 import uvloop
 import yaml
 
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response

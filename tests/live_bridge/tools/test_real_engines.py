@@ -11,7 +11,7 @@ import pytest
 from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.process import environment_of
 from live_bridge.errors import UserError
 from live_bridge.tools import doctor

@@ -7,8 +7,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.config import OPEN_POLICY, TokenPrice, TradeSettings, load_terms, node_settings
+from live_bridge.config import OPEN_POLICY, TokenPrice, TradeSettings, load_terms
 from live_bridge.deployment.loading import load_deployment
+from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.execution.attempt import INTERRUPTED, SUCCESS
 from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import wwwserve
-from live_bridge.config import node_settings
+from live_bridge.deployment.setup import node_settings
 from live_bridge.scheduler.events import PolicyDecided
 from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, wrap
 from tests.live_bridge.scheduler.open_market.twin import Twin

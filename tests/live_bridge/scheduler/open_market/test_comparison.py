@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.config import load_terms, node_settings
+from live_bridge.config import load_terms
+from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler

@@ -1,0 +1,188 @@
+"""Completes a node's settings with what its owner has left open, from the policy's card and the data folder."""
+
+import json
+import os
+import shlex
+from collections.abc import Container, Mapping
+from contextlib import suppress
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+from live_bridge.config import (
+    DESCRIPTION_FILE,
+    NETWORK_FILE,
+    QUOTES_MARK,
+    TERMS_FILE,
+    TRAINED_TERMS_FILE,
+    NodeSettings,
+    defaults,
+    given_keys,
+    merged_settings,
+)
+from live_bridge.deployment.user_code import import_user_code
+from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, MISS_WORTH, TARGET, Engines, PolicyCard, Setup, node_setup
+from wwwserve.agents.policies.training_terms import Training, read_terms
+from wwwserve.conf import ConfigError, flatten
+from wwwserve.conf.market_choice import MarketChoice
+from wwwserve.games import DISPATCH, ELASTIC, OPEN
+from wwwserve.market.action import PRICE_LEVELS
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
+
+
+def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:
+    """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and validate the result.
+
+    returns  settings whose `setup` has what was added to them
+    errors   ConfigError that names the source of the invalid value
+    """
+    settings = merged_settings(file, overrides)
+    chosen = given_keys(file, overrides)
+    setup = _setup_of(settings, chosen)
+    settings = _with_setup(settings, setup)
+    if settings.capacity.reserve:
+        settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
+    if "policy" not in chosen:
+        policy = _default_policy(settings, setup.terms)
+        settings = replace(settings, policy=policy, setup=replace(setup, policy=policy))
+    if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
+        waits = settings.limits.wait_for_start is not False
+        return replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
+    return settings
+
+
+def node_market(settings: NodeSettings, chosen: Container[str]) -> MarketChoice:
+    return _setup_of(settings, chosen).market
+
+
+def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
+    values = dict(flatten(asdict(settings)))
+    given = {key: value for key, value in values.items() if key in chosen or key.partition(".")[0] in chosen}
+    given |= {key: values[key] for key in (AS_TRAINED, MISS_COST, MISS_WORTH, TARGET) if values[key]}  # also from edited defaults
+    listed = [one.engine for one in settings.per_engine()]
+    are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
+    folder, default = Path(settings.data_dir), defaults()["market"]
+    founds_network = settings.members.address is not None and "market" not in chosen and not _stored_market(folder, default)
+    is_card_required = settings.capacity.as_trained or founds_network
+    card = _card_of(settings.policy, is_required=is_card_required) if "policy" in chosen else None
+    training = card.training or card.fleet_training if card else None
+    if card and settings.capacity.as_trained and "market" not in chosen:
+        stored = _market_of_ledger(folder, default)
+        if stored and training and not _needs_stored_market(settings, stored, training, is_fleet=not card.training):
+            stored = None
+    else:
+        stored = _stored_market(folder, default)
+    return node_setup(
+        card,
+        given,
+        stored,
+        is_public=settings.members.address is not None,
+        default_market=default,
+        engines=Engines(len(listed), settings.may_release, are_fake),
+    )
+
+
+def _with_setup(settings: NodeSettings, setup: Setup) -> NodeSettings:
+    changes: dict[str, Any] = {"market": setup.market.name, "setup": setup}
+    sections: dict[str, dict[str, Any]] = {}
+    for key, value in setup.settings.items():
+        section, dot, name = key.partition(".")
+        if dot:
+            sections.setdefault(section, {})[name] = value
+        else:
+            changes[key] = value
+    try:
+        changes |= {name: replace(getattr(settings, name), **values) for name, values in sections.items()}
+        return replace(settings, **changes)
+    except ValueError as error:
+        source = f"the card of {settings.policy} does not fit this node's settings"
+        raise ConfigError(f"{AS_TRAINED}: {source}: {error}; set that key yourself") from None
+
+
+def _stored_market(folder: Path, default: str) -> str | None:
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        return str(folder / TERMS_FILE)
+    if os.access(folder / "node.key", os.F_OK) and not os.access(folder / QUOTES_MARK, os.F_OK):
+        return "wwwserve"
+    if os.access(folder / "node.key", os.F_OK) and os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
+        return str(folder / TRAINED_TERMS_FILE)
+    return default if os.access(folder / "ledger.key", os.F_OK) else None  # a ledger keeps its terms
+
+
+def _market_of_ledger(folder: Path, default: str) -> str | None:
+    """Return the market to which a folder is bound. If that is not recorded, the ledger refuses other terms when it opens."""
+    stored = _stored_market(folder, default)
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        return stored
+    if not os.access(folder / "ledger.key", os.F_OK):
+        return None
+    if stored == str(folder / TRAINED_TERMS_FILE):
+        return stored
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError):
+        last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
+        read_terms(last)
+        return last
+    return None if stored == default else stored
+
+
+class StoredTermsError(ConfigError):
+    """A data folder has other terms than the card that its node is to follow."""
+
+
+def _needs_stored_market(settings: NodeSettings, stored: str, training: Training, *, is_fleet: bool) -> bool:
+    """Return False if a shipped market has the stored terms. A fleet runs in any market.
+
+    errors   StoredTermsError
+    """
+    from live_bridge.ledger.chain import LEDGER_TERMS
+
+    is_member = os.access(Path(settings.data_dir, NETWORK_FILE), os.F_OK)
+    changed = training.market_difference(read_terms(stored), LEDGER_TERMS if is_member else ())
+    if changed and not is_fleet:
+        way_out = "use a new data_dir"
+        if is_member:
+            way_out = f"have the keeper run `live_bridge members amend {training.market_name or 'FILE.yaml'}`, {way_out}"
+        raise StoredTermsError(
+            f"{AS_TRAINED}: {settings.data_dir} keeps other terms than the training of {settings.policy}, which had {changed}; "
+            f"{way_out}, or keep the stored terms with {shlex.quote(f'market={stored}')}"
+        )
+    return bool(is_member or changed or not training.market_name)
+
+
+def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
+    """Return the policy of the first row that applies, or else that of conf/live/node.yaml."""
+    rows = (
+        (terms.payment and settings.capacity.miss_cost and terms.markups != PRICE_LEVELS, ELASTIC.policy),  # it sets no prices
+        (terms.payment and settings.capacity.miss_cost and settings.capacity.target, OPEN.policy),
+        (terms.payment and settings.capacity.miss_cost, OPEN.policy_without_target),
+        (settings.may_release, settings.capacity.default_policy),
+        (not terms.quote_peers, f"policies_trained/{DISPATCH.policy}"),
+    )
+    return next((policy for applies, policy in rows if applies), settings.policy)
+
+
+def advised_policy(settings: NodeSettings, terms: MarketConfig) -> str:
+    """Return the policy that the node would run if its owner had named none."""
+    if settings.is_derived(MISS_COST):
+        settings = replace(settings, capacity=replace(settings.capacity, miss_cost=None))
+    settings = _with_setup(settings, _setup_of(settings, ("market",)))
+    return _default_policy(replace(settings, policy=defaults()["policy"]), terms)
+
+
+def _card_of(policy: str, *, is_required: bool) -> PolicyCard:
+    try:
+        card = PolicyCard.read(policy)
+    except ConfigError:
+        if is_required:
+            raise
+        card = PolicyCard(policy)  # loading the policy reports it
+    return replace(card, price_check=_sets_prices)
+
+
+def _sets_prices(policy: str) -> bool:
+    name = split_quote(policy)[0]
+    if CLASS.fullmatch(name):
+        with suppress(ConfigError):  # loading the policy reports it, and other commands do not need the class
+            return getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION
+    return sets_prices(policy)
