@@ -12,10 +12,11 @@ _TEMPLATE_TOKENS = 64
 """Room in the context for a chat template."""
 _MAX_INPUTS = 256
 _BATCH_FIELDS = "prompt", "input", "documents", "text_2"
-_PLAIN_FIELDS = frozenset(
-    "model messages prompt input system instructions max_tokens max_completion_tokens max_output_tokens stream stream_options "
-    "temperature top_p seed stop n user service_tier store".split()
-)
+_PLAIN_FIELDS = {
+    *("model", "messages", "prompt", "input", "system", "instructions", "stream", "stream_options", "store", "user"),
+    *("max_tokens", "max_completion_tokens", "max_output_tokens", "n", "stop", "seed", "service_tier", "metadata"),
+    *("temperature", "top_p", "top_k", "frequency_penalty", "presence_penalty"),
+}
 
 
 def short_canary(job: InFlightRequest) -> bytes:

@@ -46,3 +46,7 @@
     - "outputs: node > /metrics > wwwserve_key_requests_total > result=missed: removed"
     - "outputs: node > /status > faults > users: removed"
     - "outputs: engine > start_command > POST /v1/chat/completions: added"
+0.14.0:
+  The request that follows a final 500 has the size of the failed one, so an engine that is short of memory fails it too:
+    - "outputs: engine > start_command > POST /v1/chat/completions > body > messages: *Hi* -> *Say OK*"
+    - "outputs: engine > start_command > POST /v1/chat/completions > body > max_tokens: 1 -> 8"
