@@ -189,9 +189,7 @@ def test_a_card_of_a_users_own_is_ignored(card) -> None:
     policy = type("WithCard", (Plain,), {"card": card})()
     gymnasium.make("wwwserve/provider-v4", scenario="tiny", others=policy).reset(seed=0)
     served = wwwserve.configure(episodes.Settings, ["env=tiny", "market=open", "env.limits.as_trained=true"], "evaluate")
-    with_card, without = (
-        wwwserve.evaluate(partial(served.batch, record=True), [one], 2, SEED).results[0] for one in (policy, Plain())
-    )
+    with_card, without = (episodes.run_seeds(served, wwwserve.load(one), 2, SEED).results[0] for one in (policy, Plain()))
     assert np.array_equal(with_card.metrics["welfare"], without.metrics["welfare"])
 
 
