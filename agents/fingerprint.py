@@ -17,6 +17,7 @@ from wwwserve.conf import YAML
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.config_files import Simulation, profiles, scenario
 from wwwserve.rule_cache import imported_names
+from wwwserve.served_limits import ADVISED
 
 WORLD = (
     *("market/**/*.py", "/reserve_model.py", "/reward_parts.py"),
@@ -65,6 +66,8 @@ UNUSED: dict[str, tuple[object, ...]] = {
 def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = UNUSED) -> Any:
     """Drop the settings that earlier releases lacked where they change nothing, so that their benchmark entries stay valid."""
     if isinstance(values, dict):
+        if values.get("make_or_buy") == ADVISED:  # stored as true before cards had that advice
+            values = values | {"make_or_buy": True}
         return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
     return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
 

@@ -249,11 +249,18 @@ class Trajectory:
 
 
 def play_episodes(
-    market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None, on_actions: OnActions | None = None
+    market: "BatchedMarket",
+    policy: "LoadedPolicy",
+    on_step: Callable[[], None] | None = None,
+    on_actions: OnActions | None = None,
+    *,
+    on_install: Callable[[], None] | None = None,
 ) -> Trajectory:
-    """Run a policy for all providers of all networks for one episode; both callbacks follow each step."""
+    """Run a policy for all providers of all networks for one episode; `on_step` and `on_actions` follow each step."""
     uninstalled = policy.uninstalled
     policy.install(market)
+    if on_install is not None:
+        on_install()
     shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
     trajectory = Trajectory(
         np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape[:2], 2)), np.zeros(shape[:2])

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,11 +14,14 @@ from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score
 from wwwserve.agents.evaluation.statistics import margin_of_error
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
+from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, ON
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.reserve_model import FALLBACK, LEARNED
+from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED
 from wwwserve.served_limits import served_limits
 
 Array = NDArray[np.float64]
@@ -32,6 +36,7 @@ class Deployment:
     policy: str  # a name or a folder
     reserve: str = LEARNED  # empty = only the scenario's limits
     as_trained: bool = False
+    make_or_buy: bool | None = None  # whether that limit applies while the policy decides; None = as on a node
 
 
 def control(terms: MarketConfig) -> Deployment:
@@ -76,11 +81,13 @@ def target_of(simulation: Simulation) -> float:
 def play_served(
     simulation: Simulation, deployment: Deployment, episodes: int, seed: int, *, among: Deployment | None = None
 ) -> ServedResult:
-    """Play a deployment on all providers, or only on the first `among` others that have a learned reserve."""
-    limits = simulation.env.limits
+    """Play a deployment on all providers, or only on the first `among` others.
+
+    These need a learned reserve, unless the first is served as trained.
+    """
+    own = simulation.env.limits
     if deployment.reserve:
-        chosen = {"reserve": (among or deployment).reserve, "as_trained": limits.as_trained or deployment.as_trained}
-        limits = replace(limits, **served_limits(vars(limits)) | chosen)
+        limits = _limits_of(own, deployment if deployment.as_trained else among or deployment)
         simulation = Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)
     if among:
@@ -88,16 +95,36 @@ def play_served(
     parts = []
     for chunk in seed_chunks(simulation, episodes):
         market = make_batch(simulation, policy, seed, chunk, record=False)
-        if among and deployment.reserve == FALLBACK:
+        if among and deployment.reserve == FALLBACK and not deployment.as_trained:
             first = market.world.node[:: market.providers]
-            first["headroom"] = replace(limits, reserve=FALLBACK).reserve_headroom
+            first["headroom"] = replace(market.scenario.limits, reserve=FALLBACK).reserve_headroom
             first["sized_s"] = math.inf  # the learned reserve is never due
-        trajectory = play_episodes(market, policy)
+        supervise = partial(_supervise, market, own, deployment, among) if deployment.as_trained and deployment.reserve else None
+        trajectory = play_episodes(market, policy, on_install=supervise)
         score = score_episodes(market, trajectory)
         rent = simulation.env.reward.gpu_cost * market.engines()["always_on_dollars"]
         handed_over = market.supervisor.shares(len(chunk))["handed_over_share"] if market.supervisor else np.zeros(len(chunk))
         parts.append((1.0 - score.missed_share, score.gpu_cost, trajectory.unshaped_rewards, rent, handed_over))
     return ServedResult(deployment, *map(np.concatenate, zip(*parts, strict=True)))
+
+
+def _limits_of(own: OwnerLimits, deployment: Deployment) -> OwnerLimits:
+    """Return the limits of a node with this deployment, in a scenario with `own` ones."""
+    chosen = {"reserve": deployment.reserve, "as_trained": own.as_trained or deployment.as_trained}
+    if deployment.make_or_buy is not None:
+        chosen["make_or_buy"] = deployment.make_or_buy
+    return replace(own, **served_limits(vars(own) | chosen) | chosen)
+
+
+def _supervise(market: BatchedMarket, own: OwnerLimits, first: Deployment, among: Deployment | None) -> None:
+    """Give each provider the limits of its deployment, whatever a card says."""
+    if first.make_or_buy is False:
+        market.supervisor.override(slice(None), {"make_or_buy": AFTER_HANDOVER})
+    if among:
+        limits = _limits_of(own, among)
+        fields = limits.provider_fields() | {"formula_inside": int(limits.reserve in (FORMULA, FALLBACK))}
+        fields["make_or_buy"] = ON if limits.make_or_buy else AFTER_HANDOVER
+        market.supervisor.override(np.arange(market.networks * market.providers) % market.providers > 0, fields)
 
 
 def served_rows(results: Sequence[ServedResult]) -> list[list[str | float]]:

@@ -257,6 +257,14 @@ def advised_reserve(card: Mapping[str, Any]) -> str | None:
     return None
 
 
+def advised_make_or_buy(card: Mapping[str, Any]) -> bool | None:
+    """Return whether a card advises the make-or-buy limit while its own policy decides; None if it does not say."""
+    match card:
+        case {"advice": {"policy": policy, "make_or_buy": bool() as applies}} if policy == THIS_POLICY:
+            return applies
+    return None
+
+
 def sets_prices(name: str) -> bool:
     """Whether a built-in or trained policy has a price head; a user's class is not imported to find out."""
     named = find(name)

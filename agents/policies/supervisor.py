@@ -1,6 +1,6 @@
 """Does for simulated providers under `env.limits.as_trained` what a node does around its policy, and counts who decides."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -10,12 +10,14 @@ from wwwserve.agents.policies.handover import Standby, was_trained_under_limits,
 from wwwserve.agents.policies.inference import OnnxPolicy
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.agents.policies.interface import Actions, Policy, card_of
-from wwwserve.agents.policies.registry import advised_reserve
+from wwwserve.agents.policies.registry import advised_make_or_buy, advised_reserve
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import COMMIT, middle_price
+from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, OFF, ON
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
 from wwwserve.reserve_model import LEARNED
+from wwwserve.served_limits import ADVISED
 
 if TYPE_CHECKING:
     from wwwserve.envs.batch import BatchedMarket
@@ -77,6 +79,11 @@ class Supervisor:
         market.write_providers(self._fields | {"is_outside": self._is_handed_over.astype(int)})
         return levels
 
+    def override(self, rows: slice | np.ndarray, fields: Mapping[str, float]) -> None:
+        """Give some providers other limits than those of the scenario and their cards."""
+        for name, value in fields.items():
+            self._fields[name][rows] = value
+
     def shares(self, networks: int) -> dict[str, np.ndarray]:
         """Return the metrics of each network's episode so far."""
         decisions, handed_over, overridden = self._counts.reshape(3, networks, -1).sum(axis=2)
@@ -92,7 +99,10 @@ def _fields_for(policy: Policy, market: "BatchedMarket") -> dict[str, float]:
         name = getattr(policy, "name", "the policy")
         warn_once(f"env.limits.reserve: is {limits.reserve}, but {name} advises {advised}; set it to null to follow the card")
     fields = replace(limits, reserve=limits.reserve or advised or LEARNED).provider_fields()
-    return fields | {"as_trained": int(not was_trained_under_limits(card))}
+    make_or_buy = ON if limits.make_or_buy and market.terms.payment else OFF
+    if make_or_buy and limits.make_or_buy == ADVISED and advised_make_or_buy(card) is False:
+        make_or_buy = AFTER_HANDOVER
+    return fields | {"as_trained": int(not was_trained_under_limits(card)), "make_or_buy": make_or_buy}
 
 
 def _with_price(levels: Actions, market: "BatchedMarket") -> Actions:

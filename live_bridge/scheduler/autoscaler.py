@@ -49,7 +49,7 @@ class Autoscaler:
             engine.node.admission = self.limits.admission
             engine.node.needs_evidence = int(self.limits.needs_evidence)
             engine.node.ignores_outliers = int(self.limits.ignores_outliers)
-            engine.node.make_or_buy = int(self.limits.make_or_buy and engine.world.terms[0].payment_rule > 0)
+            engine.node.make_or_buy = int(self.limits.make_or_buy) if engine.world.terms[0].payment_rule > 0 else make_or_buy.OFF
             if not engine.node.make_or_buy:
                 clear_fields(engine.node, dtype_of(Bills))
             engine.write_flags()

@@ -411,7 +411,7 @@ class LimitsConfigured:
     aligns_turns: bool = False  # turns of the merit order count from the first demand; False = from its start, as up to 0.8.0
     counts_request_age: bool = False  # of a peer's request, in offers as in quotes; False = as up to 0.10.0
     always_keeps_reserve: bool = False  # also with one engine that cannot be released; False = as up to 0.10.0
-    make_or_buy: bool = False  # as in the provider's record
+    make_or_buy: int = 0  # as in the provider's record
     starts_warm: bool = False  # it trades, and publishes its forecasts in full, from the first request; False = as up to 0.12.0
     never_forwards: bool = False  # the owner has fixed that level, which the reserve's mask may hide from decisions
     as_trained: bool = False  # this and the next as in the provider's record

@@ -1,18 +1,25 @@
 """Under `env.limits.as_trained`, a simulated policy plays its own game, and hands over outside its training."""
 
 import pickle
+import shutil
 from dataclasses import replace
 
 import numpy as np
 import pytest
+import yaml
 
 import wwwserve
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
+from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.policies.handover import was_trained_under_limits, why_no_handover
+from wwwserve.agents.policies.registry import folder_of
+from wwwserve.agents.policies.supervisor import Supervisor
+from wwwserve.conf import read_yaml
 from wwwserve.envs.config_files import with_overrides
 from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.market import quotes
-from wwwserve.market.autoscaler import decide, handover, learned, reserve
+from wwwserve.market.autoscaler import decide, handover, learned, make_or_buy, reserve
+from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, OFF, ON
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.provider import PROVIDER
 
@@ -57,9 +64,9 @@ def test_an_owners_headroom_outlasts_a_handover():
 @pytest.mark.parametrize(
     ("given", "expected"),
     [
-        ({}, (0.99, None, True)),
+        ({}, (0.99, None, "advised")),
         ({"reserve": "learned", "make_or_buy": False}, (0.99, "learned", False)),
-        ({"headroom": 1.5}, (0.99, "formula", True)),
+        ({"headroom": 1.5}, (0.99, "formula", "advised")),
         ({"target_attainment": 0.9}, (0.9, "formula", None)),
     ],
 )
@@ -111,3 +118,45 @@ def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_kee
         one.reset(1)
         one.step(wwwserve.load("constant:4-1-4-2").player_in(one).act(one.observations[0], one.masks[0])[None])
         assert not one.world.node["is_outside"].any(), "a new episode begins with the policy"
+
+
+def advising(folder, applies):
+    """Copy ppo_router with that advice on its card."""
+    shutil.copytree(folder_of("ppo_router"), folder)
+    card = read_yaml(folder / "card.yaml")
+    card["advice"]["make_or_buy"] = applies
+    (folder / "card.yaml").write_text(yaml.safe_dump(card))
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("advice", "setting", "expected"),
+    [(False, None, AFTER_HANDOVER), (True, None, ON), (None, None, ON), (False, True, ON), (True, False, OFF)],
+)
+def test_the_make_or_buy_limit_follows_the_card_unless_the_scenario_sets_it(tmp_path, advice, setting, expected):
+    policy = wwwserve.mix_policies("ppo_router", {0: advising(tmp_path / "mine", advice)}, 4)
+    market = make_batch(simulation({"env.limits.make_or_buy": setting}), policy, 0, range(1), record=False)
+    play_episodes(market, policy)
+    assert market.world.node["make_or_buy"].tolist() == [expected, *[OFF if setting is False else ON] * 3]
+
+
+def test_a_lifted_limit_keeps_its_books_and_applies_from_a_handover_until_the_return():
+    node = provider(make_or_buy=AFTER_HANDOVER, own_load=0.5, recent_prices_s=500.0, recent_work_s=100.0, loss_s=200.0)
+    applies = []
+    for is_outside in 0, 1, 0:
+        handover.follow(node, is_outside, 0.0)
+        make_or_buy.update(node, 1.0)
+        applies.append((node.overpays, node.must_make))
+    assert applies == [(0, 0), (1, 1), (0, 0)]
+
+
+@pytest.mark.parametrize("limits", [(True, False), (False, True)])
+def test_among_an_owner_that_is_served_as_trained_each_peer_has_its_own_limits(monkeypatch, limits):
+    """Only so can the rival's own episodes be the reference for one owner's gain."""
+    market = simulation({"env.limits.as_trained": False})
+    rival = Deployment("rival", "tuned_pricing_rule", "fallback", *limits)
+    expected = play_served(market, rival, 2, 0).rewards
+    override = Supervisor.override
+    monkeypatch.setattr(Supervisor, "override", lambda self, _rows, fields: override(self, slice(None), fields))
+    owner = replace(rival, as_trained=True, make_or_buy=not rival.make_or_buy)
+    assert np.array_equal(play_served(market, owner, 2, 0, among=rival).rewards, expected)

@@ -117,19 +117,23 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_pat
     lead = welfare(policy, run.eval_first_seed, 16) - welfare("pricing_autoscaler", run.eval_first_seed, 16)
     assert (stored["seeds"], stored["verdict"]["lead"][0]) == (2, pytest.approx(lead, rel=1e-5))
     assert "In 144 agent-steps" in out and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in out
-    reserve = read_card(policy)["advice"]["reserve"]
-    rival = Deployment("rival", "tuned_pricing_rule", "fallback", stored["rival"]["rule_as_trained"])
-    served = [
-        play_served(run, one, 16, run.eval_first_seed).rewards.sum()
-        for one in (Deployment("own", str(policy), reserve, True), rival)
-    ]
+    rival = Deployment(
+        "rival", "tuned_pricing_rule", "fallback", *map(stored["rival"].get, ("rule_as_trained", "rule_make_or_buy"))
+    )
+    advice = read_card(policy)["advice"]
+    assert advice["make_or_buy"] is False and "does not clearly lose" in advice["make_or_buy_reason"]
+    by_its_card = Deployment("own", str(policy), advice["reserve"], True)
+    everyone, alone, rivals = (
+        play_served(run, one, 16, run.eval_first_seed, among=among).rewards
+        for one, among in ((by_its_card, None), (by_its_card, rival), (rival, None))
+    )
     unlimited = welfare(policy, run.eval_first_seed, 16) - welfare("tuned_pricing_rule", run.eval_first_seed, 16)
-    leads = [stored["rival"][f"lead_{name}"][0] for name in ("as_trained", "without_limits")]
-    assert leads == pytest.approx([(served[0] - served[1]) / 16, unlimited], rel=1e-5)
+    leads = [stored["rival"][name][0] for name in ("lead_as_trained", "lead_without_limits", "owner_gain")]
+    assert leads == pytest.approx([(everyone - rivals).sum() / 16, unlimited, (alone - rivals)[:, 0].mean()], rel=1e-5)
     *_, scores = csv.DictReader((tmp_path / "metrics.csv").read_text().splitlines())
-    logged = [float(scores[f"eval/{name}"]) for name in ("lead", "lead_as_trained", "lead_without_limits")]
+    logged = [float(scores[f"eval/{name}"]) for name in ("lead", "lead_as_trained", "lead_without_limits", "owner_gain")]
     assert logged == pytest.approx([lead, *leads], rel=1e-5)
-    assert re.search(r"Served as trained on 16 .*tuned_pricing_rule.*\nWithout limits on 16 .*\n\nwatch it", out)
+    assert re.search(r"Without limits on 16 .*\n\nAmong providers .* one owner .*\nServed as trained on 16 .*\n\nwatch it", out)
     own = stored["policies"]["ppo_tiny"]
     assert own["agent_steps"] == 66_883_840 + 144
     assert own["learned_quote"] == load(policy).has_learned_quote == ("learned quote: ppo_tiny" in out)

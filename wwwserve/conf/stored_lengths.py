@@ -133,6 +133,9 @@ def as_stored_in(run: Path, settings: Any) -> Any:
     for demand in _demands(settings) if StoredRun(run).predates("0.11.0") else ():
         if stated(_entry(demand, "trace_format") or {}) == _PLAIN:
             demand["trace_format"] = None
+    limits = _entry(settings, "env", "limits") or {}
+    if limits.get("make_or_buy") == "advised" and _entry(StoredRun(run).settings, "env", "limits", "make_or_buy") is True:
+        limits["make_or_buy"] = True  # the same limit, before cards had that advice
     files = demand_files(settings)
     stored = demand_files(StoredRun(run).settings) if files else {}
     for key in files.keys() & stored.keys():

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from wwwserve.market import capacity
 from wwwserve.market.action import ALL_TIERS, MARKUP_S, PRICE_LEVELS, TIERS
+from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, ON
 from wwwserve.market.jit import jit
 from wwwserve.market.membership import ALIVE, Member, serves
 from wwwserve.market.provider import Provider, up_to
@@ -74,9 +75,14 @@ def survey(
 
 
 @jit
+def is_bound_by_make_or_buy(node: Provider) -> bool:
+    return node.make_or_buy == ON or (node.make_or_buy == AFTER_HANDOVER and node.handed_over == 1)
+
+
+@jit
 def has_expensive_peers(node: Provider) -> bool:
     """Whether gossip shows high prices to a buyer without the make-or-buy limit. Never under the formula, as in released logs."""
-    return node.make_or_buy == 0 and node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
+    return not is_bound_by_make_or_buy(node) and node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
 
 
 @jit

@@ -478,7 +478,7 @@ def before_tick(w: quotes.Tables, g: int, now: float, span_s: float) -> int:
     node = w.node[g]
     terms = w.terms[0]
     account = w.account[g]
-    if node.make_or_buy == 1:
+    if node.make_or_buy != make_or_buy.OFF:
         make_or_buy.update(node, span_s)
     if node.paper_rules == 1:
         engine = w.engine[g]

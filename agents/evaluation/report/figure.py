@@ -191,7 +191,7 @@ def _ranking(axes: Axes, comparisons: Sequence[Comparison]) -> None:
     axes.spines["left"].set_visible(False)
     axes.locator_params("x", nbins=3)
     axes.xaxis.set_major_formatter("{x:,g}")
-    axes.set_title(f"Mean welfare of {comparisons[0].episodes} episodes")
+    axes.set_title(f"Mean {'welfare' if len(comparisons) == 1 else 'reward'} of {comparisons[0].episodes} episodes")
     axes.set_xlabel(f"minus {reference},\nwith 95% interval")
 
 

@@ -103,12 +103,30 @@ def describe_lead(comparison: Comparison) -> str:
         verdict = "earns providers more than" if has_buyers else "beats"
     elif gain.high < -1e-6:
         verdict = "earns providers less than" if has_buyers else "loses to"
-    spec = "+,.0f" if min(abs(gain.low), abs(gain.high)) >= 1 else "+,.2f"
     return (
         f"{opening} {verdict} {comparison.reference_role}, {reference}: "
-        f"welfare {welfare:,.0f} against {comparison.mean(reference, 'welfare'):,.0f} "
-        f"({gain.point:{spec}}, 95% interval {gain.low:{spec}} to {gain.high:{spec}})."
+        f"welfare {welfare:,.0f} against {comparison.mean(reference, 'welfare'):,.0f} ({_with_interval(gain)})."
     )
+
+
+def describe_owner_gain(comparison: Comparison) -> str:
+    """As `describe_lead`, where the metric is one provider's own reward, and all others play the reference."""
+    gain, rule = comparison.lead, str(comparison.reference)
+    verdict = "about the same"
+    if gain.low > 1e-6:
+        verdict = "more"
+    elif gain.high < -1e-6:
+        verdict = "less"
+    own, other = (comparison.mean(name, "welfare") for name in (comparison.subject, rule))
+    return (
+        f"Among providers that play {rule}, one owner earns {verdict} by serving {comparison.subject} as trained: "
+        f"its own reward is {own:,.0f} against {other:,.0f} ({_with_interval(gain)})."
+    )
+
+
+def _with_interval(gain: statistics.Estimate) -> str:
+    spec = "+,.0f" if min(abs(gain.low), abs(gain.high)) >= 1 else "+,.2f"
+    return f"{gain.point:{spec}}, 95% interval {gain.low:{spec}} to {gain.high:{spec}}"
 
 
 def _service(comparison: Comparison, policy: str, *, is_brief: bool = False) -> str:

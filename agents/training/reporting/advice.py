@@ -27,6 +27,7 @@ from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.envs.config_files import Simulation
 from wwwserve.reserve_model import FALLBACK, LEARNED
+from wwwserve.served_limits import ADVISED
 
 VALIDATION_SEED = 3_500_000
 _TARGET_CONFIDENCE = 0.84
@@ -44,7 +45,10 @@ class Advice:
 
 
 def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> Advice:
-    """Choose the reserve with the higher welfare in validation, unless only the other one meets the target."""
+    """Choose the reserve with the higher welfare in validation, unless only the other one meets the target.
+
+    Then decide on the make-or-buy limit, unless the scenario sets it.
+    """
     if not run.trains_provider:
         return Advice()
     episodes, target = max(run.eval_seeds // 2, 2), target_of(run)
@@ -62,7 +66,33 @@ def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int)
             "target_attainment": target,
             "reason": reason,
         }
+        if leaves_make_or_buy_open(run):
+            entries["advice"] |= _advise_make_or_buy(usual, best.deployment, run.eval_seeds)
     return Advice(entries)
+
+
+def leaves_make_or_buy_open(run: RunSettings) -> bool:
+    return run.env.limits.make_or_buy in (None, ADVISED)
+
+
+def _advise_make_or_buy(simulation: Simulation, deployment: Deployment, episodes: int) -> dict[str, Any]:
+    """Keep the limit if one owner clearly loses without it, while its peers keep theirs and ask the highest markup."""
+    limited = replace(deployment, as_trained=True, make_or_buy=True)
+    peers = replace(limited, policy=f"{limited.policy}:x-x-x-{len(simulation.market.markups) - 1}")
+    rewards = []
+    with progress_bar("make or buy", 2) as advance:
+        for owner in replace(limited, make_or_buy=False), limited:
+            rewards.append(play_served(simulation, owner, episodes, VALIDATION_SEED, among=peers).rewards[:, 0])
+            advance()
+    gain = rewards[0] - rewards[1]
+    margin = margin_of_error(gain)
+    loses = bool(gain.mean() < -margin)
+    reason = (
+        f"among peers at the highest markup, one owner {'loses' if loses else 'does not clearly lose'} without it "
+        f"({gain.mean():+,.0f} ±{margin:,.0f} of its reward, in {episodes} validation episodes)"
+    )
+    print(f"advice: {'keep' if loses else 'lift'} the make-or-buy limit while this policy decides, since {reason}")
+    return {"make_or_buy": loses, "make_or_buy_reason": reason}
 
 
 def advise_fine_tuning(run: RunSettings, settings: FineTuning, policy: Path, tracker: Tracker, steps: int) -> Advice:

@@ -11,7 +11,13 @@ from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_ta
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import write_json
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
-from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result, describe_verdict
+from wwwserve.agents.evaluation.report.summary import (
+    Comparison,
+    describe_lead,
+    describe_learning,
+    describe_result,
+    describe_verdict,
+)
 from wwwserve.agents.evaluation.results import ResultsTable, rounded, show
 from wwwserve.agents.evaluation.statistics import mean, paired_difference
 from wwwserve.agents.git_info import source
@@ -135,7 +141,7 @@ def report(
     verdict: Comparison | None = None,
     leads: Leads | None = None,
 ) -> None:
-    """Draw and log report.png, and print its sentences, `notes` among them. The `leads` head the picture, and end the text."""
+    """Draw and log report.png, and print its sentences, `notes` among them. The `leads` are its headline, and end the text."""
     from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves  # loads matplotlib
     from wwwserve.agents.evaluation.report.figure import EXPORTED, draw_report
 
@@ -160,14 +166,14 @@ def report(
     if market := shipped_market(run):
         title += f" market={market}"
     headline = [verdict] if verdict and not comparison.is_served else []
-    lead_sentences = leads.sentences() if leads else []
     if leads:
-        headline = [leads.as_trained, leads.unlimited]
+        headline = [leads.owner, replace(leads.as_trained, condition="All providers")]
+        sentences += describe_lead(leads.unlimited), ""
         comparison = replace(comparison, reference=leads.unlimited.reference)
-    if draw_report(path, title, [*lead_sentences, *sentences], curves, comparison, behaviour, headline):
+    if draw_report(path, title, leads.sentences() if leads else sentences, curves, comparison, behaviour, headline):
         tracker.picture("eval/report", path, result.agent_steps)
         print(f"report: {path}, and evaluation.json beside it")
-    print("", *sentences, *lead_sentences, "", sep="\n")
+    print("", *sentences, *(leads.sentences() if leads else ()), "", sep="\n")
 
 
 def _exported_point(run: RunConfig, policy: Path, last: tuple[float, float]) -> tuple[float, float]:

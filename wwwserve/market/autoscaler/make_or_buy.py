@@ -7,10 +7,12 @@ and work in seconds of the engine at full goodput, so a price of 1 is what the w
 import math
 
 from wwwserve.market import payment
+from wwwserve.market.autoscaler.reserve_state import OFF
 from wwwserve.market.autoscaler.routing import is_cautious
 from wwwserve.market.decoding import Engine
 from wwwserve.market.jit import jit
 from wwwserve.market.market_config import MICRO, Terms
+from wwwserve.market.pricing import is_bound_by_make_or_buy
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.provider import RELEASED, Provider
 from wwwserve.market.queues import NONE, Request
@@ -67,7 +69,7 @@ def _add_loss(node: Provider, loss_s: float) -> None:
 @jit
 def record_answer(node: Provider, terms: Terms, profile: EngineProfile, request: Request, output: int, bill_micro: int) -> None:
     """Count the answer to a local user; `bill_micro` is NONE if the own engine has made it."""
-    if node.make_or_buy == 0:
+    if node.make_or_buy == OFF:
         return
     work_s = _work_s(node, terms, profile, request, request.shared_tokens, output)
     node.own_load += work_s / _LOAD_WINDOW_S
@@ -80,7 +82,7 @@ def record_answer(node: Provider, terms: Terms, profile: EngineProfile, request:
 
 @jit
 def record_sale(node: Provider, terms: Terms, bill_micro: int) -> None:
-    if node.make_or_buy == 1:
+    if node.make_or_buy != OFF:
         _add_loss(node, -_rent_s(node, terms, bill_micro / MICRO))
 
 
@@ -144,7 +146,7 @@ def update(node: Provider, span_s: float) -> None:
     node.high_price_s = node.high_price_s + span_s if paid > _HIGH_PRICE else 0.0
     loses_money = node.lasting_loss_s > _TOLERATED_LASTING_LOSS_S or (paid > _HIGH_PRICE and node.loss_s > tolerated_s)
     is_flooded = node.high_price_s > _FLOODING_S and is_cautious(node) and node.delegated_in > 0
-    if paid <= (_FAIR_PRICE if node.lasting_loss_s > 0.0 else 0.9 * _HIGH_PRICE):
+    if not is_bound_by_make_or_buy(node) or paid <= (_FAIR_PRICE if node.lasting_loss_s > 0.0 else 0.9 * _HIGH_PRICE):
         node.overpays = 0
     elif loses_money or is_flooded:
         node.overpays = 1

@@ -12,6 +12,8 @@ OUTPUT_NAMES = "load", "formula", "hysteresis"
 """What the learned reserve scales."""
 ORDER_REVERSAL, SLOW_ENGINE_HOLD, FORCED_ROUTING, MISS_FEEDBACK, DISTRUST, DEFERRED_PATIENCE = 1, 2, 4, 8, 16, 32
 """Mechanisms, as bits of `Reserve.disabled`."""
+OFF, ON, AFTER_HANDOVER = range(3)
+"""When the make-or-buy limit applies. The last keeps its books all along, so that it applies in full from a handover on."""
 
 
 class History:
@@ -34,7 +36,7 @@ class History:
 class Bills:
     """What the make-or-buy limit remembers, in the units of make_or_buy.py."""
 
-    make_or_buy: int  # 1: the limit is on
+    make_or_buy: int  # OFF, ON or AFTER_HANDOVER
     own_load: float  # share of the engine that the requests of local users would take
     peak_own_load: float
     recent_prices_s: float  # fading sum of bills and asks
