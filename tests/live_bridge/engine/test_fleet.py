@@ -192,14 +192,12 @@ async def test_engines_that_cannot_come_up_at_the_nodes_start_are_down_and_the_o
 
 @pytest.mark.long
 @pytest.mark.parametrize("failure", ["exit 0", "sleep 600"], ids=["it ends", "it hangs"])
-async def test_the_only_engine_gets_a_try_without_deep_gemm_although_its_script_hides_the_error(tmp_path, monkeypatch, failure):
-    monkeypatch.setenv("CUDA_HOME", str(tmp_path))
-    for name in "VLLM_USE_DEEP_GEMM", "DG_JIT_NVCC_COMPILER":
-        monkeypatch.delenv(name, raising=False)
+async def test_the_only_engine_gets_a_try_without_deep_gemm_although_its_script_hides_the_error(tmp_path, failure):
+    without_nvcc = {"CUDA_HOME": str(tmp_path), "DG_JIT_NVCC_COMPILER": ""}
     async with switched(tmp_path, "gpu", is_on=False) as (engine, by_commands):
         script = f'[ "$VLLM_USE_DEEP_GEMM" = 0 ] || {failure}; touch "$0"; sleep 600'
         launch = {"launch_command": ["sh", "-c", script, str(engine.flag)], "start_timeout_s": 5}
-        async with node_with(tmp_path, [{"name": "gpu", "url": by_commands["url"]} | launch]) as nodes:
+        async with node_with(tmp_path, [{"name": "gpu", "url": by_commands["url"]} | launch], environment=without_nvcc) as nodes:
             await reach(nodes, gpu="serving")
 
 
