@@ -238,6 +238,7 @@ def _resolve_setup(command: str, cards: Any, given: Any, stored: Any = None, *, 
 
 
 FORMER: dict[str, dict[str, Any]] = {
+    "wwwserve.agents.benchmark.entries": {"with_stored_lengths": "wwwserve.agents.benchmark.entries:continued_task"},
     "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},

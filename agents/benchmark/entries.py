@@ -2,11 +2,12 @@
 
 import io
 import json
+import re
 import shlex
 import tempfile
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from contextlib import redirect_stderr
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import redirect_stderr, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import cache, cached_property
 from itertools import cycle
@@ -25,6 +26,7 @@ from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, UNUSED, finge
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.stored.former_defaults import undoing_overrides
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
@@ -93,7 +95,7 @@ def _paper_lengths() -> object:
     return configure(Settings, with_market(["env=paper-1"]), "evaluate").env.workloads["reasoning"].lengths
 
 
-def with_stored_lengths(task: Task, folder: Path) -> Task:
+def continued_task(task: Task, folder: Path) -> Task:
     """Return the task with FORMER_LENGTHS if the entries in `folder` were scored with them, so that new entries are comparable."""
     entries = [read_entry(path) for path in folder.glob("*.json")]
     if not entries or not has_paper_lengths(task.simulation):
@@ -105,6 +107,49 @@ def with_stored_lengths(task: Task, folder: Path) -> Task:
         return task
     warn_of_former_lengths(folder)
     return former
+
+
+@dataclass(frozen=True)
+class StoredTable:
+    """The entries of a benchmark, with which new training runs must stay comparable."""
+
+    folder: Path
+    tasks: Mapping[str, Task]
+
+    def continued(self, run: RunConfig, overrides: tuple[str, ...], name: str, learner: str) -> tuple[RunConfig, tuple[str, ...]]:
+        """Return the settings and the overrides with which a learner continues in the task of this name."""
+        task, folder = self.tasks[name], self.folder / name
+        stored = list(folder.glob(f"{file_name(learner)}.seed_*.json"))
+        undoing = undoing_overrides(run)
+        if undoing and (_was_trained_with([*undoing, *overrides], task, stored) if stored else self._began_with_former_defaults):
+            way_out = "for today's defaults, set output=FOLDER"
+            warn_once(f"{folder}: {learner} continues with {' '.join(undoing)}, as the table began; {way_out}")
+            overrides = (*undoing, *overrides)
+            run = configure(RunConfig, overrides)
+        if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
+            warn_of_former_lengths(folder)
+            overrides = (*overrides, FORMER_LENGTHS)
+            run = configure(RunConfig, overrides)
+        return run, overrides
+
+    @cached_property
+    def _began_with_former_defaults(self) -> bool:
+        """Whether a stored training of any task went without a default that its command gives today."""
+        for name, task in self.tasks.items():
+            for path in sorted((self.folder / name).glob("*.seed_0.json")):
+                with suppress(ConfigError):  # its files may be gone
+                    entry = read_entry(path)
+                    overrides = shlex.split(entry.get("command", ""))[2:]
+                    undoing = undoing_overrides(configure(RunConfig, overrides))
+                    if undoing and _was_trained_with([*undoing, *overrides], replace(task, episodes=len(entry["welfare"])), [path]):
+                        return True
+        return False
+
+
+def _was_trained_with(overrides: Sequence[str], task: Task, paths: Iterable[Path]) -> bool:
+    depends = training_inputs(configure(RunConfig, overrides))
+    digests = {digest(task.simulation, task.episodes, depends) for digest in (settings_digest, former_settings_digest)}
+    return any(read_entry(path)["settings"] in digests for path in paths)
 
 
 def warn_of_former_lengths(folder: Path) -> None:
@@ -120,6 +165,12 @@ def simulation_inputs(simulation: Simulation) -> list[Any]:
     if simulation.env.limits.is_default:  # as in releases without them
         del env["limits"]
     return [env, asdict(simulation.market), *input_digests(simulation)]
+
+
+def training_inputs(run: RunConfig) -> list[Any]:
+    search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
+    agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
+    return [*simulation_inputs(run), agents, *search, *run.mixture]
 
 
 def among(policy: "LoadedPolicy", population: Sequence[str], providers: int) -> "LoadedPolicy":
@@ -168,6 +219,10 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
     }
 
 
+def file_name(name: str) -> str:
+    return re.sub(r"[^\w-]", "_", name)
+
+
 def read_entry(path: Path) -> dict[str, Any]:
     try:
         entry = json.loads(path.read_text(encoding="utf-8"))
@@ -184,6 +239,16 @@ def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
     if any(entry[key] != facts.get(key) for key in ("settings", "others", "fingerprint") if key in entry):
         to_show = "; learners=[] shows the stored training runs as they are" if "seed" in entry else ""
         raise ConfigError(f"{path}: was made with other settings, weights or user files; delete it, or set output=FOLDER{to_show}")
+
+
+def is_missing(path: Path, facts: Mapping[str, Any], task: Task, depends: object, run: RunConfig | None = None) -> bool:
+    """Whether an entry has yet to be made; ConfigError where one of other settings has its name. Former digests count as equal."""
+    entry = read_entry(path) if path.exists() else {}
+    former = {"settings": former_settings_digest(task.simulation, task.episodes, depends)}
+    if run and entry:
+        former["fingerprint"] = former_fingerprint(task, run)
+    check_entry(path, {**facts, **{key: value for key, value in former.items() if entry.get(key) == value}})
+    return not path.exists()
 
 
 def fingerprints(task: Task, entrant: object, *, is_trained: bool) -> dict[str, str]:

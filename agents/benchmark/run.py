@@ -4,14 +4,11 @@ Each training and each policy leaves an entry, OUTPUT/BENCHMARK/TASK/NAME.json. 
 and those of policy classes.
 """
 
-import re
-import shlex
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
-from functools import cache, partial
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -20,23 +17,20 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.entries import (
     ALONE,
-    FORMER_LENGTHS,
     PROVIDER_RULES,
+    StoredTable,
     Task,
-    check_entry,
     check_folder,
+    continued_task,
     enter_policy,
     enter_training,
+    file_name,
     fingerprints,
-    former_fingerprint,
-    former_settings_digest,
-    has_paper_lengths,
+    is_missing,
     population_facts,
     read_entry,
     settings_digest,
-    simulation_inputs,
-    warn_of_former_lengths,
-    with_stored_lengths,
+    training_inputs,
 )
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.drift_check import warning_once
@@ -46,7 +40,6 @@ from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.agents.training.stored.former_defaults import undoing_overrides
 from wwwserve.conf import ConfigError, suggest
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
@@ -129,7 +122,7 @@ def main(arguments: Sequence[str]) -> int:
     line.add_argument("--quick", action="store_true", help=f"the same as {' '.join(QUICK)}")
     given = line.parse_intermixed_args(arguments)
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
-    tasks = {name: with_stored_lengths(task, settings.folder / name) for name, task in settings.chosen_tasks.items()}
+    tasks = {name: continued_task(task, settings.folder / name) for name, task in settings.chosen_tasks.items()}
     settings = replace(settings, benchmark=replace(settings.benchmark, tasks=settings.benchmark.tasks | tasks))
     for name, task in tasks.items():
         check_folder(settings.folder / name, task)
@@ -183,14 +176,14 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
             made_by = settings_digest(simulation, task.episodes, depends)
             row = policy.name if name in listed else scores.full_name(policy.name, made_by, stored)
-            path = settings.folder / task_name / f"{_file_name(row)}.json"
+            path = settings.folder / task_name / f"{file_name(row)}.json"
             if planned.setdefault(path, name) != name:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
             facts = {"name": row, "settings": made_by, **population}
             facts |= fingerprints(task, list(named_contents(name)), is_trained=False)
             if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
-            if path in of_classes or _is_missing(path, facts, settings=former_settings_digest(simulation, task.episodes, depends)):
+            if path in of_classes or is_missing(path, facts, task, depends):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
     for path in of_classes:  # only now: a command that is refused deletes nothing
         path.unlink(missing_ok=True)
@@ -202,78 +195,25 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
     learners = benchmark.learners if settings.learners is None else settings.learners
     steps = [f"agents.steps={settings.steps}"] if settings.steps else []
     missing: dict[tuple[int, tuple[str, ...]], dict[Path, tuple[Task, Mapping[str, Any]]]] = defaultdict(dict)
-    began_earlier = cache(partial(_began_with_former_defaults, settings))
+    table = StoredTable(settings.folder, benchmark.tasks | tasks)
     for (task_name, task), learner in product(tasks.items(), learners):
         overrides = tuple(with_market([*benchmark.learners[learner], *(task.set if task.train is None else task.train), *steps]))
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
-        stored = list((settings.folder / task_name).glob(f"{_file_name(learner)}.seed_*.json"))
-        undoing = undoing_overrides(run)
-        if undoing and (_was_trained_with([*undoing, *overrides], task, stored) if stored else began_earlier()):
-            way_out = "for today's defaults, set output=FOLDER"
-            warn_once(f"{settings.folder / task_name}: {learner} continues with {' '.join(undoing)}, as the table began; {way_out}")
-            overrides = (*undoing, *overrides)
-            run = configure(RunConfig, overrides)
-        if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
-            warn_of_former_lengths(settings.folder / task_name)
-            overrides = (*overrides, FORMER_LENGTHS)
-            run = configure(RunConfig, overrides)
-        depends = _training_inputs(run)
+        run, overrides = table.continued(run, overrides, task_name, learner)
+        depends = training_inputs(run)
         made_by = settings_digest(task.simulation, task.episodes, depends)
         inputs = fingerprints(task, run, is_trained=True)
-        former = {
-            "settings": former_settings_digest(task.simulation, task.episodes, depends),
-            "fingerprint": former_fingerprint(task, run),
-        }
         for seed in range(settings.seeds or benchmark.seeds):
-            path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
+            path = settings.folder / task_name / f"{file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task), **inputs}
-            if _is_missing(path, facts, **former):
+            if is_missing(path, facts, task, depends, run):
                 missing[seed, overrides][path] = task, facts
     for (seed, overrides), entries in missing.items():
         path = next(iter(entries))
         work = partial(enter_training, [*overrides, f"seed={seed}"], entries, threads, benchmark.report in {"learners", "speed"})
         yield Job(f"{path.parent.name}: {path.stem}", path, work)
-
-
-def _began_with_former_defaults(settings: Settings) -> bool:
-    """Whether a stored training of any task went without a default that its command gives today."""
-    for name, task in settings.benchmark.tasks.items():
-        for path in sorted((settings.folder / name).glob("*.seed_0.json")):
-            with suppress(ConfigError):  # its files may be gone
-                entry = read_entry(path)
-                overrides = shlex.split(entry.get("command", ""))[2:]
-                undoing = undoing_overrides(configure(RunConfig, overrides))
-                if undoing and _was_trained_with([*undoing, *overrides], replace(task, episodes=len(entry["welfare"])), [path]):
-                    return True
-    return False
-
-
-def _training_inputs(run: RunConfig) -> list[Any]:
-    search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
-    agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
-    return [*simulation_inputs(run), agents, *search, *run.mixture]
-
-
-def _was_trained_with(overrides: Sequence[str], task: Task, paths: Iterable[Path]) -> bool:
-    depends = _training_inputs(configure(RunConfig, overrides))
-    digests = {digest(task.simulation, task.episodes, depends) for digest in (settings_digest, former_settings_digest)}
-    return any(read_entry(path)["settings"] in digests for path in paths)
-
-
-def _file_name(name: str) -> str:
-    return re.sub(r"[^\w-]", "_", name)
-
-
-def _is_missing(path: Path, facts: Mapping[str, Any], **former: str) -> bool:
-    """Whether an entry has yet to be made; ConfigError where one of other settings has its name.
-
-    former  facts as earlier releases wrote them for the same settings
-    """
-    entry = read_entry(path) if path.exists() else {}
-    check_entry(path, {**facts, **{key: value for key, value in former.items() if entry.get(key) == value}})
-    return not path.exists()
 
 
 if __name__ == "__main__":

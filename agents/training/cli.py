@@ -21,13 +21,7 @@ from omegaconf import DictConfig, OmegaConf
 from wwwserve.agents.signals import exit_status
 from wwwserve.agents.training.config.run_config import RunConfig, announce_market, check_fits
 from wwwserve.agents.training.run import finished_score, train_in
-from wwwserve.agents.training.stored.former_defaults import (
-    as_begun,
-    began_with_former_defaults,
-    undoing_overrides,
-    without_new_defaults,
-)
-from wwwserve.agents.training.stored.inputs import with_stored_lengths
+from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
 from wwwserve.agents.training.stored.resume import (
     AUTO,
     command_of,
@@ -35,7 +29,6 @@ from wwwserve.agents.training.stored.resume import (
     find_in_sweep,
     resume_path,
     run_folder_of,
-    stored_command,
     with_stored_settings,
 )
 from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE, auto_folder, locked
@@ -45,7 +38,6 @@ from wwwserve.conf.compose import checked, configure, configure_each, force, key
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import continuing
 from wwwserve.conf.stored_run import StoredRun
-from wwwserve.conf.validation import warn_once
 
 STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
@@ -103,7 +95,7 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
     else:
         settings = {name: override for name, override in by_key.items() if not name.startswith("hydra")}
         folder = auto_folder(settings)
-        if is_sweep and not folder.exists():  # up to 0.10.0, the swept values were part of the digest
+        if is_sweep and not folder.exists():  # a stored sweep may have its swept values in the digest
             folder = _auto_sweep_folder(settings)
         overrides = [*overrides, f"{key}={folder.as_posix()}"]
     if not is_sweep and StoredRun(folder).exists:
@@ -164,29 +156,27 @@ def job(config: DictConfig) -> float:
     launch_folder = Path(HydraConfig.get().runtime.cwd)
     if launch_folder.is_dir() and not HydraConfig.get().job.chdir:
         os.chdir(launch_folder)  # Ray's workers start elsewhere, and settings may hold relative paths
+    given = HydraConfig.get().overrides.task
     try:
         continues_sweep = config.get("resume") == AUTO and HydraConfig.get().mode == RunMode.MULTIRUN
         has_moved = continues_sweep and not StoredRun(folder).exists
-        with continuing(find_by_command(folder.parent, HydraConfig.get().overrides.task) if has_moved else None):
-            run = checked(RunConfig, config, HydraConfig.get())
+        with continuing(find_by_command(folder.parent, given) if has_moved else None):
+            run = configured = checked(RunConfig, config, HydraConfig.get())
         check_fits(run)
-        undoing = undoing_overrides(run)
         if continues_sweep:
             folder = _folder_in_sweep(run, folder)
         if continues_sweep and not StoredRun(folder).exists:
-            run = _joining(run, folder.parent)
+            run = continued(run, StoredRun(folder), given, occasion="join_sweep")
             folder = _folder_in_sweep(run, folder)
         elif not run.resume and HydraConfig.get().mode == RunMode.MULTIRUN:
-            run = _joining(run, folder.parent)
-        if run.resume == AUTO:
-            run = as_begun(run, folder, [*map(key_of, HydraConfig.get().overrides.task)])
+            run = continued(run, StoredRun(folder), given, occasion="join_sweep")
+        run = continued(run, StoredRun(folder), given, occasion="command")
         with locked(folder):
             score = finished_score(run, folder)
             if score is not None:
                 print(f"resume=auto: the run in {folder} has finished; nothing is left to do")
                 return score
-            undone = [override for override in undoing if override not in undoing_overrides(run)]
-            command = command_of([*HydraConfig.get().overrides.task, *undone])
+            command = command_of([*given, *repaired_overrides(configured, run)])
             return train_in(run, folder, None, command, _hydra_files(config), _variant(run)).score
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
@@ -207,24 +197,6 @@ def _variant(run: RunConfig) -> str | None:
     in_title = () if run.name else (f"env={run.env.name}", f"env.name={run.env.name}", f"agents={run.agents.name}")
     swept = [override.lstrip("+") for override in config.overrides.task if key_of(override) not in skipped]
     return ",".join(override for override in swept if override not in in_title) or None
-
-
-def _joining(run: RunConfig, sweep: Path) -> RunConfig:
-    """Give a new run the defaults of those in its sweep, and the lengths that they have read from the same logs."""
-    others = [other.folder for other in StoredRun.all_in(sweep)]
-    with suppress(ConfigError):  # a damaged run reports that itself
-        if undoing_overrides(run) and began_with_former_defaults(others):
-            way_out = "for today's defaults, set another hydra.sweep.dir"
-            warn_once(f"{sweep}: new runs get {' '.join(undoing_overrides(run))}, as this sweep began; {way_out}")
-            run = without_new_defaults(run)
-        for other in others:
-            if _scenario_of(shlex.split(stored_command(other))) == _scenario_of(HydraConfig.get().overrides.task):
-                return with_stored_lengths(run, other)
-    return run
-
-
-def _scenario_of(overrides: Sequence[str]) -> set[str]:
-    return {override.lstrip("+") for override in overrides if key_of(override).partition(".")[0] == "env"}
 
 
 def _folder_in_sweep(run: RunConfig, assigned: Path) -> Path:

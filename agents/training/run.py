@@ -20,15 +20,13 @@ from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.signals import interrupt_on_sigterm
-from wwwserve.agents.training.config.derived_defaults import with_dropped_search, with_yielded_defaults
 from wwwserve.agents.training.config.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.reporting.tracker import Run, Tracker
 from wwwserve.agents.training.reporting.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.agents.training.stored.former_defaults import as_begun, with_former_defaults
-from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
-from wwwserve.agents.training.stored.readings import with_former_readers
+from wwwserve.agents.training.stored.inputs import Inputs
+from wwwserve.agents.training.stored.repairs import continued
 from wwwserve.agents.training.stored.resume import (
     AUTO,
     NOT_LEARNED_FROM,
@@ -74,33 +72,19 @@ def train(
     check_fits(run)
     if folder is None:
         folder = _auto_folder(run) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
-    if run.resume == AUTO and StoredRun(folder).exists:
-        run = as_begun(with_stored_lengths(run, folder), folder)
-    earlier = earlier_folder(run.resume, folder)
-    if run.resume and StoredRun(earlier).exists:
-        run = with_yielded_defaults(run, StoredRun(earlier).settings)
-    if run.resume == AUTO and StoredRun(folder).unstamped_release == "0.13.0":
-        run = with_dropped_search(run, StoredRun(folder).settings)
+    run = continued(run, StoredRun(earlier_folder(run.resume, folder)))
     with locked(folder):
         return train_in(run, folder, watch, command, {}, read_variant(folder))
 
 
 def _auto_folder(run: RunConfig) -> Path:
-    """Name the folder by the settings. An earlier release may have begun the run with fewer, or read its logs differently."""
+    """Name the folder by the settings. A stored run may have begun with fewer, or have read its logs differently."""
     named = auto_folder(asdict(run))
     for earlier in () if named.exists() else StoredRun.all_in(named.parent):
-        folder = earlier.folder
         with suppress(ConfigError):  # of a damaged run
-            stored, former = earlier.settings, keep_shipped_policy(run)
-            if earlier.predates("0.12.0") or folder != auto_folder(stored):  # a run stores today's keys when it continues
-                former = with_former_defaults(former, folder)
-            if earlier.predates("0.13.0") or folder != auto_folder(stored):
-                former = with_yielded_defaults(former, stored)
-            if earlier.unstamped_release == "0.13.0":
-                former = with_dropped_search(former, stored)
-            today = as_stored_in(folder, asdict(with_stored_lengths(former, folder)))
-            if earlier.is_from_python and without_unused(today) == without_unused(stored):
-                return folder
+            today = as_stored_in(earlier.folder, asdict(continued(keep_shipped_policy(run), earlier, occasion="find_run")))
+            if earlier.is_from_python and without_unused(today) == without_unused(earlier.settings):
+                return earlier.folder
     return named
 
 
@@ -134,9 +118,7 @@ def train_in(
     """Do `train` in a folder that the caller has locked. `files` are written there unless the run is refused."""
     from wwwserve.agents.training.stages import learn_export_evaluate
 
-    run = keep_shipped_policy(run)
-    if run.resume or not StoredRun(folder).exists:  # a new run may join a sweep
-        run = with_former_readers(run, earlier_folder(run.resume, folder))
+    run = continued(keep_shipped_policy(run), StoredRun(earlier_folder(run.resume, folder)), occasion="start")
     announce_test_days(run)
     resumed, state = _prepare_folder(run, folder)
     state.legs.append((resumed.steps if resumed else 0, command or default_command(asdict(run))))

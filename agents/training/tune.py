@@ -19,13 +19,8 @@ from wwwserve.agents.jobs import digest, resumable
 from wwwserve.agents.training.config.run_config import announce_market
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.run import RunConfig, train
-from wwwserve.agents.training.stored.former_defaults import (
-    began_with_former_defaults,
-    former_overrides,
-    undoing_overrides,
-    without_new_defaults,
-)
-from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
+from wwwserve.agents.training.stored.inputs import Inputs
+from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
 from wwwserve.agents.training.stored.resume import changed_settings, resume_path, with_stored_settings
 from wwwserve.agents.training.stored.run_state import write_variant
 from wwwserve.conf import ConfigError
@@ -153,7 +148,7 @@ def _with_keys_of(known: Any, values: Any) -> Any:
 
 
 def _earlier_search(overrides: Sequence[str]) -> Path | None:
-    """Find the search that this command began in a release with fewer settings, or with another reader of logs."""
+    """Find the search that this command began, even if that has fewer settings, or has read its logs differently."""
     search = configure(Search, overrides, "tune")
     if _folder_of(search).exists():
         first = _first_trial(_folder_of(search))
@@ -165,12 +160,12 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
         stored = StoredRun(trial).settings
         if any(OmegaConf.select(OmegaConf.create(stored), key, default=...) is ... for key in named):
             continue
-        defaults = [override for override in _former_defaults(StoredRun(trial)) if key_of(override) not in named]
-        with suppress(ConfigError):  # they may not suit this command
-            former = configure(Search, [*defaults, *overrides], "tune") if defaults else search
-            if _folder_of(former, stored) == trial.parent:
+        _ = StoredRun(trial).release  # a damaged record is an error, and no reason to start again
+        with suppress(ConfigError):  # its defaults may not suit this command
+            begun = continued(search, StoredRun(trial), overrides, occasion="find_search")
+            if _folder_of(begun, stored) == trial.parent:
                 return trial.parent
-            if _folder_of(with_stored_lengths(former, trial, trial.parent), stored) == trial.parent:
+            if _folder_of(continued(begun, StoredRun(trial), occasion="check_search"), stored) == trial.parent:
                 read_otherwise.append(trial.parent)
     if read_otherwise:
         return read_otherwise[0]
@@ -180,26 +175,13 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
     return None
 
 
-def _former_defaults(trial: StoredRun) -> list[str]:
-    """Return the defaults of the release that stored this trial, where they differ from today's."""
-    stored = trial.settings
-    if "sweep_metric" in stored:  # since 0.6.0
-        return former_overrides(stored) if trial.predates("0.12.0") else []
-    market = stored["market"]
-    if "elastic" not in market:  # up to 0.3.0
-        return ["market=quotes" if "quote_peers" in market else "market=wwwserve"]
-    if "front_door" in stored["env"] or not market["elastic"]:
-        return ["market=elastic"]
-    return ["market=elastic", "agents.peer_weight=0.6"]  # 0.4.0
-
-
 def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:
     """Add the settings of a stored search, so that new trials are comparable with its own."""
     trial = _first_trial(folder)
     if trial is None:
         return list(overrides)
     search, stored = configure(Search, overrides, "tune"), StoredRun(trial).settings
-    metric = stored.get("sweep_metric", "slo_attainment")  # the only one up to 0.5.0
+    metric = stored.get("sweep_metric", "slo_attainment")  # that of a trial which stores none
     if search.sweep_metric not in {None, metric}:
         raise ConfigError(f"command line: sweep_metric cannot change in {folder}, got {search.sweep_metric}; start a new search")
     of_train = [override for override in overrides if not _is_of_search(override)]
@@ -216,7 +198,8 @@ def _check_inputs(search: Search, folder: Path) -> None:
     """Record the files of a search, and refuse to continue it if one has changed."""
     way_out = "undo the change, or start a new search with another folder= and without resume="
     trial = _first_trial(folder)
-    for key in changed_settings(trial, asdict(with_stored_lengths(search, trial, folder)), search.space) if trial else ():
+    begun = continued(search, StoredRun(trial), occasion="check_search") if trial else search
+    for key in changed_settings(trial, asdict(begun), search.space) if trial else ():
         if key.endswith((".stored.prompt_quantiles", ".stored.output_quantiles")):
             setting = key.rpartition(".stored.")[0]
             raise ConfigError(f"resume: the log of {setting} has changed since {folder} was started; {way_out}")
@@ -248,11 +231,9 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         drawn = [f"{key}={span.draw(trial, key)}" for key, span in search.space.items()]
         judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
         with continuing(first_trial):
-            run = configure(RunConfig, [*overrides, *drawn, *judged])
-        if first_trial and began_with_former_defaults([first_trial]):  # a drawn value can turn on a newer default
-            drawn += undoing_overrides(run)
-            run = without_new_defaults(run)
-        trial.set_user_attr("drawn", drawn)
+            configured = configure(RunConfig, [*overrides, *drawn, *judged])
+        run = continued(configured, StoredRun(first_trial), occasion="join_search") if first_trial else configured
+        trial.set_user_attr("drawn", [*drawn, *repaired_overrides(configured, run)])
         run = replace(run, env=run.env.for_training())  # a search must not see the test days
         if isinstance(run.agents, ReserveLearner):
             run = replace(run, agents=replace(run.agents, eval_split="train"))

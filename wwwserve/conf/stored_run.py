@@ -103,6 +103,16 @@ class StoredRun:
             return "0.12.0"
         return "0.11.0" if self.has_digests else "0.10.0"
 
+    @property
+    def early_release(self) -> str | None:
+        """Guess which release up to 0.5.0 had this run's default market; None for a later run."""
+        settings = self.settings
+        if "sweep_metric" in settings:
+            return None
+        if "elastic" not in settings["market"]:
+            return "0.3.0" if "quote_peers" in settings["market"] else "0.2.0"
+        return "0.5.0" if "front_door" in settings["env"] or not settings["market"]["elastic"] else "0.4.0"
+
     def predates(self, release: str) -> bool:
         """Whether the last start was before one of UNSTAMPED_RELEASES."""
         return not self.stamps and UNSTAMPED_RELEASES.index(self.release) < UNSTAMPED_RELEASES.index(release)

@@ -1,21 +1,31 @@
 """Lets a run, sweep or search of 0.11.0 or earlier continue as it began, although the defaults of the open market have changed."""
 
-from collections.abc import Collection, Iterable, Mapping
+import shlex
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from omegaconf import OmegaConf
 
 from wwwserve.agents.training.config.derived_defaults import FORMER_VALUES, SHARE, defaults_in, has_own_search
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.conf.compose import derived_keys, key_of
+from wwwserve.agents.training.stored.inputs import Run, with_stored_lengths
+from wwwserve.agents.training.stored.resume import stored_command
+from wwwserve.conf import ConfigError
+from wwwserve.conf.compose import configure, derived_keys, key_of
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.validation import warn_once
 
-Run = TypeVar("Run", bound=RunConfig)
 FORMER_DEFAULTS = ("quote_search.share=0", "agents.heads=null")
+_EARLY_DEFAULTS = {
+    "0.2.0": ["market=wwwserve"],
+    "0.3.0": ["market=quotes"],
+    "0.4.0": ["market=elastic", "agents.peer_weight=0.6"],
+    "0.5.0": ["market=elastic"],
+}
 
 
 def former_overrides(stored: Mapping[str, Any]) -> list[str]:
@@ -45,6 +55,39 @@ def as_begun(run: Run, folder: Path, given: Collection[str] = ()) -> Run:
     if former != run:
         warn_once(f"resume: the run in {folder} continues with its own defaults; for today's, start it in another hydra.run.dir")
     return former
+
+
+def as_sweep_began(run: Run, new: StoredRun, given: Sequence[str]) -> Run:
+    """Give a new run the defaults of those in its sweep, and the lengths that they have read from the same logs."""
+    others = [other.folder for other in StoredRun.all_in(new.folder.parent)]
+    with suppress(ConfigError):  # a damaged run reports that itself
+        if undoing_overrides(run) and began_with_former_defaults(others):
+            way_out = "for today's defaults, set another hydra.sweep.dir"
+            warn_once(f"{new.folder.parent}: new runs get {' '.join(undoing_overrides(run))}, as this sweep began; {way_out}")
+            run = without_new_defaults(run)
+        for other in others:
+            if _scenario_of(shlex.split(stored_command(other))) == _scenario_of(given):
+                return with_stored_lengths(run, other)
+    return run
+
+
+def _scenario_of(overrides: Sequence[str]) -> set[str]:
+    return {override.lstrip("+") for override in overrides if key_of(override).partition(".")[0] == "env"}
+
+
+def as_search_began(run: Run, trial: StoredRun, _given: Sequence[str]) -> Run:
+    """A drawn value can turn on a default that the first trial went without."""
+    return without_new_defaults(run) if began_with_former_defaults([trial.folder]) else run
+
+
+def with_defaults_of_release(search: Run, trial: StoredRun, given: Sequence[str]) -> Run:
+    """Configure a search again, with the defaults of the release that stored this trial."""
+    if trial.early_release:
+        defaults = _EARLY_DEFAULTS[trial.early_release]
+    else:
+        defaults = former_overrides(trial.settings) if trial.predates("0.12.0") else []
+    defaults = [override for override in defaults if key_of(override) not in map(key_of, given)]
+    return configure(type(search), [*defaults, *given], "tune") if defaults else search
 
 
 def _undone_keys(run: RunConfig) -> list[str]:
