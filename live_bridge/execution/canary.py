@@ -49,6 +49,9 @@ def _canary(job: InFlightRequest, texts: list[str], limit: int) -> dict[str, Any
     fields: dict[str, Any]
     if job.path in READING:  # for /classify, /rerank and /score; vLLM ignores the fields of the other routes
         fields = {"input": text, "query": "Hi", "documents": texts, "text_1": "Hi", "text_2": text}
+    elif prompt == "messages":
+        chat = [{"role": "user", "content": texts[0]}]
+        fields = {prompt: [chat] if job.path.endswith("/batch") else chat}
     else:
-        fields = {prompt: [{"role": "user", "content": texts[0]}] if prompt == "messages" else text}
+        fields = {prompt: text}
     return {"model": job.facts.model or None, **fields, **dict.fromkeys(limits[:1], limit)}

@@ -322,6 +322,12 @@ FAILURES = {
     "streams": (TEXT, {"prompt": "hi", "stream": True}, lambda body: body.get("stream"), "failed"),
     "batches": ("/v1/embeddings", {"input": ["hi"] * 8}, lambda body: isinstance(body["input"], list), "failed"),
     "a schema": (TEXT, {"prompt": PROSE, "response_format": {"type": "json_object"}}, lambda body: "json" in str(body), "rejected"),
+    "a batch of chats": (
+        f"{CHAT}/batch",
+        {"messages": [[{"role": "user", "content": PROSE}]]},
+        lambda body: not isinstance(body["messages"][0], list) or "north" in str(body),
+        "rejected",
+    ),
     "one prompt": (TEXT, {"prompt": PROSE}, lambda body: "north" in body["prompt"], "rejected"),
 }
 
