@@ -152,7 +152,7 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
     search = configure(Search, overrides, "tune")
     if _folder_of(search).exists():
         first = _first_trial(_folder_of(search))
-        return first.parent if first and not StoredRun(first).stamps else None
+        return first.parent if first and StoredRun(first).former_reader else None
     named = [key_of(override) for override in overrides if not _is_of_search(override)]
     others = sorted(study.parent for study in Path(search.folder).glob(f"{search.title}.*/{STUDY_FILE}"))
     read_otherwise = []

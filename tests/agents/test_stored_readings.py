@@ -131,6 +131,9 @@ def store_as(release, folder):
     """Leave in a run what that release has stored."""
     if release == "today":
         return
+    if release == "0.14.0":
+        (folder / ".releases.json").write_text('{"releases": ["0.14.0"], "before": null}')
+        return
     record, config = folder / ".inputs.json", folder / "config.yaml"
     (folder / ".releases.json").unlink()
     if release != "0.13.0":
@@ -185,11 +188,16 @@ def test_a_run_that_joins_a_sweep_plays_its_requests(runs):
 ATTEMPTS = "arrival_s,prompt_tokens,output_tokens,request_id,attempt\n" + "".join(
     f"{2 * number + attempt},100,{10 * attempt},{UUID(int=number)},{attempt}\n" for number in range(12) for attempt in (1, 2)
 )
+CHUNKS = ATTEMPTS.replace("attempt", "latency_ms")
 
 
-@pytest.mark.parametrize(("release", "requests"), [("0.13.0", 12), ("today", 24)])
-def test_only_a_run_of_0_13_0_merges_attempts(runs, release, requests):
-    Path("log.csv").write_text(ATTEMPTS)
+@pytest.mark.parametrize(
+    ("release", "log", "requests"),
+    [("0.13.0", ATTEMPTS, 12), ("today", ATTEMPTS, 24), ("0.14.0", CHUNKS, 24), ("today", CHUNKS, 12)],
+    ids=["attempts in 0.13.0", "attempts today", "chunks in 0.14.0", "chunks today"],
+)
+def test_a_run_merges_repeated_ids_as_its_release_did(runs, release, log, requests):
+    Path("log.csv").write_text(log)
     line = [*TRACE_LINE, "hydra.run.dir=job"]
     with reader_of(release):
         cli.main(line)
@@ -197,20 +205,23 @@ def test_only_a_run_of_0_13_0_merges_attempts(runs, release, requests):
     for seeds in 3, 4:
         cli.main([*line, f"eval_seeds={seeds}"])
     assert [len(played(run)) for run in runs[1:]] == [requests] * 2
-    assert StoredRun(Path("job")).stamps == [version()] * (3 if release == "today" else 2)
+    assert StoredRun(Path("job")).stamps == {"today": [version()], "0.14.0": [release]}.get(release, []) + [version()] * 2
 
 
-def test_a_search_of_0_13_0_keeps_merging_attempts(runs):
+@pytest.mark.parametrize(
+    ("release", "log", "requests"), [("0.13.0", ATTEMPTS, 12), ("0.14.0", CHUNKS, 24)], ids=["0.13.0", "0.14.0"]
+)
+def test_a_search_merges_repeated_ids_as_its_release_did(runs, release, log, requests):
     pytest.importorskip("optuna")
-    Path("log.csv").write_text(ATTEMPTS)
+    Path("log.csv").write_text(log)
     line = [*TRACE_LINE[:3], "agents=ppo", "space={agents.gamma:{low:0.9,high:0.99}}"]
-    with reader_of("0.13.0"):
+    with reader_of(release):
         tune.main([*line, "trials=1"])
     [folder] = Path("runs/tune").iterdir()
-    store_as("0.13.0", folder / "trial_000")
+    store_as(release, folder / "trial_000")
     for trials in 2, 3:
         tune.main([*line, f"trials={trials}"])
-    assert [len(played(run)) for run in runs[1:]] == [12, 12]
+    assert [len(played(run)) for run in runs[1:]] == [requests] * 2
 
 
 @contextmanager

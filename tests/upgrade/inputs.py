@@ -14,6 +14,7 @@ FORMER_READERS = {
     "0.11.0": {"read_requests": "format", "read_counts": "values"},
     "0.12.0": {"read_requests": "format"},
     "0.13.0": {"read_requests": "format"},
+    "0.14.0": {"read_requests": "format"},
 }
 """By release: the setting that makes each function of probe.py read as that release did."""
 

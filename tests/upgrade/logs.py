@@ -65,6 +65,7 @@ def files():
     yield from with_extra_columns(rows)
     yield from exports(rows)
     yield from clear_logs(rows)
+    yield from repeated_ids(rows)
 
 
 def clear_logs(rows):
@@ -182,6 +183,40 @@ def unsigned_logs(rows):
     yield "a total above its rows", table(f"user,{HEADERS[0]}", [("Total", *total(rows)), *(("a", *row) for row in rows)])
     sections = [[*(("a", *row) for row in some), ("Subtotal", *total(some))] for some in (rows[:30], rows[30:])]
     yield "subtotals", table(f"user,{HEADERS[0]}", sections[0] + sections[1])
+
+
+def repeated_ids(rows):
+    """Rows with one UUID that differ in a further column: the chunks of streams, and attempts."""
+    progress = {
+        "latency_ms": lambda index, step: 200 * step + index,
+        "duration": lambda _, step: f"{0.2 * step:.1f}s",
+        "gap": lambda index, step: (37 * index + 53 * step * step) % 90 / 1000,
+        "bytes_sent": lambda index, step: 700 * step + index,
+        "logged_at": lambda index, step: date(2 * index + step).isoformat(),
+    }
+    of_long_streams = {
+        "index": lambda _, step: step,
+        "log_id": lambda index, step: uuid_of((index, step)),
+        "phase": lambda _, step: "end" if step == 4 else "delta",
+    }
+    for key, (steps, columns) in product(("response_id", "request_id"), ((2, progress), (4, progress | of_long_streams))):
+        for name, value in columns.items():
+            chunks = [
+                (at + (step - 1) / 8, read, wrote * step // steps, uuid_of(at), value(index, step))
+                for index, (at, read, wrote) in enumerate(rows)
+                for step in range(1, steps + 1)
+            ]
+            content = table(f"{HEADERS[0]},{key},{name}", chunks)
+            yield f"{steps} chunks for each {key}, with {name}", content, {}, {"chunks of streams": rows}
+    labels = {"attempt": (1, 2), "status": (502, 200), "code": (502, 200), "replica": (0, 1), "upstream": ("a", "b")}
+    for key, (name, values) in product(("response_id", "request_id"), labels.items()):
+        attempts = [
+            (at + step, read, wrote * (step + 1) // 2, uuid_of(at), value, 200 * step + index)
+            for index, (at, read, wrote) in enumerate(rows)
+            for step, value in enumerate(values)
+        ]
+        content = table(f"{HEADERS[0]},{key},{name},latency_ms", attempts)
+        yield f"2 attempts for each {key}, with {name}", content, {}, {"single requests": [row[:3] for row in attempts]}
 
 
 def vendor_records(at, read, wrote):

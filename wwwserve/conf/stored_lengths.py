@@ -13,7 +13,7 @@ from wwwserve.conf.files import read_yaml, stored_scenario
 from wwwserve.conf.stored_run import UNSTAMPED_RELEASES, StoredRun
 from wwwserve.conf.validation import ConfigError, warn_once
 
-FORMER_READERS = UNSTAMPED_RELEASES
+FORMER_READERS = (*UNSTAMPED_RELEASES, "0.14.0")
 """As the format of a file of demand, each selects the rules of that release."""
 _PLAIN = {"format": "plain"}
 _CONTINUED = ContextVar[tuple[Path | None, Path | None]]("continued", default=(None, None))

@@ -18,6 +18,8 @@ INPUTS_FILE = ".inputs.json"
 """The digests of a run's files. Runs up to 0.10.0 lack it, and in those of 0.11.0 it lacks the logs of lengths."""
 STAMP_FILE = ".releases.json"
 """The `releases` of all starts, oldest first, and the guessed one `before` them. 0.13.0 would refuse these keys in STATE_FILE."""
+FROZEN_READERS = "frozen_readers"
+"""A key in STAMP_FILE since the last change of a reader. The version cannot show that: a checkout has that of the last release."""
 READ = ".read_with."
 """In INPUTS_FILE, it joins the key of a file and a digest of its bytes and settings."""
 UNSTAMPED_RELEASES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0")
@@ -112,6 +114,13 @@ class StoredRun:
         if "elastic" not in settings["market"]:
             return "0.3.0" if "quote_peers" in settings["market"] else "0.2.0"
         return "0.5.0" if "front_door" in settings["env"] or not settings["market"]["elastic"] else "0.4.0"
+
+    @property
+    def former_reader(self) -> str | None:
+        """The release by whose rules the last start has read files of demand, unless these are today's."""
+        if not self.stamps:
+            return self.release
+        return None if self._read_json(STAMP_FILE, dict, "").get(FROZEN_READERS) else "0.14.0"
 
     def predates(self, release: str) -> bool:
         """Whether the last start was before one of UNSTAMPED_RELEASES."""

@@ -38,9 +38,10 @@ def scenario_digests(key: str, name: str) -> dict[str, str]:
 def warn_of_former_readers(setting: str, name: str, run: Path) -> None:
     """Report the files of a further scenario that a stored run has read otherwise. No setting of the run can restore that."""
     stored = StoredRun(run)
-    if not stored.exists or stored.stamps:
+    reader = stored.former_reader
+    if not stored.exists or not reader:
         return
-    settings, reader = {"env": asdict(scenario(name))}, stored.release
+    settings = {"env": asdict(scenario(name))}
     for key, file in _own_files(settings).items():
         if not file.reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
             place = ".".join(filter(None, (file.format_key, file.reader_key)))
@@ -97,9 +98,9 @@ def _former_reader(key: str, file: DemandFile, run: StoredRun) -> str | None:
     former = demand_files(run.settings).get(key)
     if not former or (Path(former.path).name != Path(file.path).name and run.digests.get(key) != _content(file)):
         return None
-    if former.reader or run.stamps:
+    if former.reader:
         return former.reader if former.reader in FORMER_READERS else None
-    return run.release
+    return run.former_reader
 
 
 def _reads_otherwise(settings: Any, key: str, file: DemandFile, reader: str) -> bool:

@@ -46,7 +46,7 @@ REPAIRS: list[tuple[set[Occasion], Condition | None, Callable[[Any, StoredRun, S
         lambda run, stored: run.resume == AUTO and stored.unstamped_release == "0.13.0",
         lambda run, stored, _: with_dropped_search(run, stored.settings),
     ),
-    # Up to 0.13.0, files of demand had other readers. A new run takes those of its sweep.
+    # Up to 0.14.0, files of demand had other readers. A new run takes those of its sweep.
     (
         {"start"},
         lambda run, stored: run.resume or not stored.exists,

@@ -14,7 +14,7 @@ import numpy as np
 from wwwserve.conf import suggest, validate
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.demand import trace_lengths, traces
-from wwwserve.envs.demand.trace_formats import FormatName
+from wwwserve.envs.demand.trace_formats import TraceFormatName
 from wwwserve.envs.demand.trace_lengths import MAX_TOKENS, SHARES
 from wwwserve.market.market_config import Range
 
@@ -53,7 +53,7 @@ class Lengths:
     prompt_column: str | None = None  # the log's column of prompt tokens; null = found by its name
     output_column: str | None = None  # the log's column of output tokens; null = found by its name
     stored: StoredLog | None = None
-    format: FormatName | None = None  # whose rules apply to the log's rows; null = found by its signature
+    format: TraceFormatName | None = None  # whose rules apply to the log's rows; null = found by its signature
 
     def __post_init__(self) -> None:
         stated = [key for key in _NUMBERS if getattr(self, key) is not None]

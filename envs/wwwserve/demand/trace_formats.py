@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 from wwwserve.envs.demand.trace_usage import letters
 
 FormatName = Literal["plain", "openai", "anthropic", "gemini", "codex", "langfuse", "spans", "sums"]
-TraceFormatName = Literal[FormatName, "0.10.0", "0.11.0", "0.12.0", "0.13.0"]
+TraceFormatName = Literal[FormatName, "0.10.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0"]
 """A stored run continues with the rules of its release."""
 RESPONSE_ID = re.compile(r"(chat)?cmpl-|(msg_|resp_|gen-)[\w-]{16}")
 """A short `msg_3` may be a data set's, so it marks only adjacent rows as one response."""

@@ -16,7 +16,7 @@ from typing import TextIO, cast
 import numpy as np
 
 from wwwserve.envs.demand import load_generators, trace_json, trace_sessions, traces
-from wwwserve.envs.demand.trace_formats import FormatName
+from wwwserve.envs.demand.trace_formats import TraceFormatName
 from wwwserve.envs.demand.trace_requests import RELEVANT, RequestRows
 from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.envs.demand.traces import Row, TraceFormat
@@ -77,7 +77,9 @@ def _check_size(size: int, more_advice: str = "") -> None:
         )
 
 
-def summarize(path: Path, prompt_column: str | None, output_column: str | None, format_name: FormatName | None = None) -> Summary:
+def summarize(
+    path: Path, prompt_column: str | None, output_column: str | None, format_name: TraceFormatName | None = None
+) -> Summary:
     """Read a file or a shipped trace, once for each version of it.
 
     errors   ValueError naming file and row

@@ -2,14 +2,15 @@
 
 import itertools
 import re
-from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterator
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from operator import itemgetter
 from typing import NamedTuple
 
 import numpy as np
 
-from wwwserve.envs.demand.trace_formats import FORMATS, RESPONSE_ID, FormatName, Rule, TraceFormatName, recognise
+from wwwserve.envs.demand.trace_chunks import MIN_RISES_PER_STREAM, MIN_STREAM_RISES, progress_columns
+from wwwserve.envs.demand.trace_formats import FORMATS, RESPONSE_ID, Rule, TraceFormatName, recognise
 from wwwserve.envs.demand.trace_sessions import identifier
 from wwwserve.envs.demand.trace_usage import TokenCount, columns_like, letters, whole_number
 
@@ -23,10 +24,8 @@ RELEVANT = (
 _WINDOW = 2048
 """Rows that show a log's conventions, and that are held back in case a later row replaces one."""
 _MAX_REMEMBERED = 200_000
-_MIN_STREAM_RISES = 10
 _MIN_STREAMED_SHARE = 0.75
-_MIN_RISES_PER_STREAM = 3
-"""Where fewer ids repeat, and each with fewer rises, the rows may be attempts that broke off."""
+"""Where fewer ids repeat, and each with few rises, the rows may be attempts that broke off."""
 _MIN_SUMS = 7
 """In fewer rows, tokens may grow with another column by chance."""
 _REQUEST_COUNTS = (
@@ -90,7 +89,8 @@ class RequestRows:
         self._prompt = found["prompt_tokens"]
         self._output = found["output_tokens"]
         self._merges_attempts = stated == "0.13.0"  # otherwise, that release read as today
-        stated = None if self._merges_attempts else stated
+        self._finds_progress = stated is None
+        stated = None if stated in ("0.13.0", "0.14.0") else stated
         self._stated = next((name for name in FORMATS if name == stated), None)
         self._release = None if self._stated else stated
         self._infers = stated is None  # whether the rows alone can make a rule apply
@@ -129,10 +129,10 @@ class RequestRows:
         for name in [self._stated] if self._stated else recognise(self._header, [*map(self._padded, self._sample)]):
             self.rules |= FORMATS[name].rules
 
-    def _setting(self, name: FormatName) -> str:
+    def _setting(self, name: TraceFormatName) -> str:
         return f"lengths: {{log: FILE, format: {name}}}" if self._is_lengths else f"trace_format.format={name}"
 
-    def _note(self, finding: str, change: str, name: FormatName, *, applies: bool) -> bool:
+    def _note(self, finding: str, change: str, name: TraceFormatName, *, applies: bool) -> bool:
         """Note a row that a rule of the format `name` would change, and return whether it does."""
         if applies:
             self._notes[f"{finding}, and {change}"] += 1
@@ -264,7 +264,7 @@ class RequestRows:
         ids = {name for name, _ in prompts}
         return column if len(ids) > max(1.0, 0.9 * len(prompts)) else None
 
-    def _has_streams(self, id_column: int) -> bool:
+    def _has_streams(self, id_column: int, *, or_attempts: bool) -> bool:
         """Whether the output tokens of a repeated id only ever rise, and more often than those of attempts do."""
         latest: dict[str, int] = {}
         rises = Counter[str]()
@@ -276,8 +276,8 @@ class RequestRows:
                 if tokens > (latest.get(request) or tokens):
                     rises[request] += 1
                 latest[request] = tokens
-        is_clear = len(rises) >= _MIN_STREAMED_SHARE * len(latest) or rises.total() >= _MIN_RISES_PER_STREAM * len(rises)
-        return rises.total() >= _MIN_STREAM_RISES and (is_clear or self._merges_attempts or self._release == "0.11.0")
+        is_clear = len(rises) >= _MIN_STREAMED_SHARE * len(latest) or rises.total() >= MIN_RISES_PER_STREAM * len(rises)
+        return rises.total() >= MIN_STREAM_RISES and (is_clear or or_attempts)
 
     def _is_response_id(self, column: int) -> bool:
         return bool(re.fullmatch(f"{_RESPONSE_IDS}|{_RUNNING_TOTAL}", letters(self._header[column])))
@@ -285,19 +285,31 @@ class RequestRows:
     def _names_responses(self, column: int) -> bool:
         """Whether the format makes all rows with one id and prompt one response, whatever their other cells."""
         if self._release == "0.11.0":
-            return self._is_response_id(column) or self._has_streams(column)
+            return self._is_response_id(column) or self._has_streams(column, or_attempts=True)
         return Rule.STREAMS in self.rules and bool(self._stated or self._is_response_id(column))
 
-    def _suggests_responses(self, column: int) -> bool:
+    def _suggests_responses(self, column: int, *, or_attempts: bool) -> bool:
         """As `_names_responses`, but judged by the rows. A column may still tell them apart."""
         is_named = self._is_response_id(column) and letters(self._header[column]) != "messageid"
-        return self.has_unique_ids and (is_named or self._has_streams(column))
+        return self.has_unique_ids and (is_named or self._has_streams(column, or_attempts=or_attempts))
 
-    def _hash_without(self, *patterns: str) -> Callable[[list[str]], int]:
-        """Return a function that hashes a row without its time, its answer and the columns of these patterns."""
+    def _chunk_columns(self, id_column: int) -> list[int]:
+        """Find the columns in which the chunks of one answer differ, by their names and by their values."""
+        named = columns_like(self._header, _ROW_NUMBERS, _CHUNK_COLUMNS)
+        if not self._finds_progress:
+            return named
+        answers = defaultdict[tuple[str, str], list[list[str]]](list)
+        for row in map(self._padded, self._sample):
+            if identifier(row[id_column]):
+                answers[row[id_column], row[self._prompt]].append(row)
+        others = {index: name for index, name in enumerate(self._header) if index not in {self._time, self._output, *named}}
+        return named + progress_columns([*answers.values()], self._output, others)
+
+    def _hash_without(self, columns: Iterable[int]) -> Callable[[list[str]], int]:
+        """Return a function that hashes a row without its time, its answer and these columns."""
         if self._merges_attempts or not self.has_unique_ids:
             return lambda _: 0
-        ignored = {self._time, self._output, *columns_like(self._header, *patterns)}
+        ignored = {self._time, self._output, *columns}
         cells = itemgetter(self._prompt, *(index for index in range(len(self._header)) if index not in ignored))
         return lambda row: hash(cells(row))
 
@@ -323,9 +335,10 @@ class RequestRows:
         ids = [row[column] for row in self._sample if identifier(row[column])]
         self.has_unique_ids = self._infers and sum(bool(_UNIQUE_ID.search(name[:200])) for name in ids) > 0.9 * len(ids)
         names_responses = self._names_responses(column)
-        suggests_responses = self._suggests_responses(column)
-        copy_hash = self._hash_without(_ROW_NUMBERS)
-        stream_hash = self._hash_without(_ROW_NUMBERS, _CHUNK_COLUMNS)
+        suggests_responses = self._suggests_responses(column, or_attempts=self._merges_attempts)
+        suggests_attempts = self._suggests_responses(column, or_attempts=True)
+        copy_hash = self._hash_without(columns_like(self._header, _ROW_NUMBERS))
+        stream_hash = self._hash_without(self._chunk_columns(column)) if suggests_responses else copy_hash
         held = OrderedDict[int, list[str]]()
         seen: dict[tuple[str, str], _Seen] = {}  # recent requests, by id and prompt tokens
         previous = _Seen(0, "", "", 0)
@@ -341,7 +354,10 @@ class RequestRows:
                 is_overlap = self._infers and starts_over and bool(current.time) and current.cells == first.cells
                 is_chunk = names_responses or (suggests_responses and current.stream == first.stream)
                 applies = is_chunk or is_overlap or self._is_same_request(request, first, previous, current)
-                if self._note(finding, "are merged with it", "openai", applies=applies):
+                is_attempt = not applies and (
+                    suggests_attempts or self._is_same_request(request, first, previous, current._replace(copy=first.copy))
+                )
+                if self._note(finding, "are merged with it", "0.13.0" if is_attempt else "openai", applies=applies):
                     kept = held.get(first.number)
                     if kept and (whole_number(output) or 0) > (whole_number(kept[self._output]) or 0):
                         kept[self._output] = output

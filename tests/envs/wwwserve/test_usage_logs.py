@@ -304,6 +304,19 @@ def test_rows_with_one_id_stay_apart_if_the_file_tells_them_apart(tmp_path, name
     assert len(request_log.read(str(path), None, traces.TraceFormat()).requests) == requests
 
 
+@pytest.mark.parametrize(
+    "rows_of",
+    [lambda at: attempts(at, status=502), lambda _: [{"source_file": "a.csv"}, {"source_file": "b.csv"}]],
+    ids=["status", "source_file"],
+)
+def test_the_warning_about_repeated_ids_names_the_format_that_merges_them(tmp_path, caplog, rows_of):
+    path = write(tmp_path / "log.csv", [{"status": 200} | record for record in repeated_ids(48, rows_of)])
+    assert len(traces.load(path)) == lengths.resolve(path).stored.requests == 96
+    (name,) = set(re.findall(r"format[=:] ?([\w.]+)}? they are merged", caplog.text))
+    assert len(traces.played_rows(path, 1, 1e9, form=traces.TraceFormat(format=name))[0]) == 48
+    assert lengths.resolve({"log": path, "format": name}).stored.requests == 48
+
+
 def test_a_parent_with_an_answer_of_its_own_is_a_request(tmp_path):
     path = tmp_path / "log.csv"
     path.write_text("arrival_s,prompt_tokens,output_tokens,span_id,parent_id\n1,600,9,a,\n2,300,50,b,a\n3,300,50,c,a\n")
