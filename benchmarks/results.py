@@ -150,6 +150,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "quote_served": quote.served_table,
     "quote_nodes": quote_nodes.table,
     "as_trained": served.as_trained_tables,
+    "owner_gain": served.owner_table,
     "scale": scale.table,
     "routing": routing.table,
     "paper_latencies": paper.latencies,
@@ -247,6 +248,7 @@ def fill(page: str) -> str:
             "quote_nodes",
             "verdict",
             "as_trained",
+            "owner_gain",
         }:  # these compare quotes, and name each
             text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
         mark = match[0].partition("\n")[0]

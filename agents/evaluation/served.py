@@ -12,7 +12,7 @@ from rich.text import Text
 
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
 from wwwserve.agents.evaluation.statistics import margin_of_error
-from wwwserve.agents.policies.policy import load, mix_policies
+from wwwserve.agents.policies.policy import PolicyLike, load, mix_policies
 from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
@@ -33,7 +33,7 @@ class Deployment:
     """What an operator runs."""
 
     label: str
-    policy: str  # a name or a folder
+    policy: PolicyLike
     reserve: str = LEARNED  # empty = only the scenario's limits
     as_trained: bool = False
     make_or_buy: bool | None = None  # whether that limit applies while the policy decides; None = as on a node

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
-from wwwserve.agents.policies.registry import CARD_FILE, advised_reserve, folder_of, read_card, sets_prices
+from wwwserve.agents.policies.registry import CARD_FILE, advised_make_or_buy, advised_reserve, folder_of, read_card, sets_prices
 from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, training_in
 from wwwserve.conf import ConfigError
 from wwwserve.conf.market_choice import DEFAULT_MARKETS, MarketChoice, choose_market
@@ -20,7 +20,7 @@ from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.reserve_model import FORMULA, LEARNED
-from wwwserve.served_limits import served_limits
+from wwwserve.served_limits import ADVISED, served_limits
 
 AS_TRAINED = "capacity.as_trained"
 MISS_COST, MISS_WORTH, TARGET = "capacity.miss_cost", "capacity.miss_worth_s", "capacity.target_attainment"
@@ -46,6 +46,7 @@ class PolicyCard:
     fleet_training: Training | None = None  # as one operator's fleet
     price_check: Callable[[str], bool] | None = None  # whether the policy of a name sets prices; None = it does not
     reserve: str | None = None  # the advised one
+    make_or_buy: bool | None = None  # whether it advises that limit
 
     @classmethod
     def read(cls, policy: str) -> Self:
@@ -53,7 +54,9 @@ class PolicyCard:
         folder = folder_of(policy)
         card = read_card(folder) if folder else {}
         training = training_in(card)
-        return cls(policy, training, None if training else config_in(card), sets_prices, advised_reserve(card))
+        return cls(
+            policy, training, None if training else config_in(card), sets_prices, advised_reserve(card), advised_make_or_buy(card)
+        )
 
     @property
     def sets_prices(self) -> bool:
@@ -78,6 +81,7 @@ class Setup:
     training: Training | None = None  # whose market and scenario the command follows
     adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
     policy: str | None = None  # the default that a node has chosen; None = the user has named one
+    make_or_buy: bool | None = None  # the advice on that limit that a node follows, unless its owner sets it
 
 
 def node_setup(
@@ -108,7 +112,7 @@ def node_setup(
             card, followed, terms, given, engines, is_provider=MISS_COST in settings or bool(given.get(MISS_COST))
         )
         settings |= {key: value for key, value in trained.items() if not _is_given(key, given)}
-    return Setup(market, terms, settings, followed)
+    return Setup(market, terms, settings, followed, make_or_buy=card.make_or_buy if card and followed else None)
 
 
 def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
@@ -226,6 +230,8 @@ def _provider_limits(limits: Mapping[str, Any], advised: str | None, given: Mapp
     if advised:
         own["reserve"] = advised
     dropped = {"as_trained", "admission", "reject_set_back"}
+    if own.get("make_or_buy") == ADVISED:
+        dropped.add("make_or_buy")
     if own.get("headroom") == HEADROOM:
         dropped.add("headroom")
     if given.get("capacity.headroom"):
@@ -270,6 +276,9 @@ def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], sc
     is_reserve_set = any(place + key in given for place in ("env.limits.", "node.capacity.") for key in ("reserve", "headroom"))
     adviser = None if sets_reserve or is_reserve_set else next((card for card in cards if card.reserve), None)
     limits = _limits_of_nodes(own, given, adviser.reserve if adviser else None, as_trained=as_trained)
+    is_open = own.get("make_or_buy") is None and f"{NODE_WORD}capacity.make_or_buy" not in given
+    if as_trained and limits and is_open and any(card.make_or_buy is False for card in cards):
+        limits["make_or_buy"] = ADVISED
     if as_trained and sets_reserve and "node.capacity.reserve" not in given:
         limits["reserve"] = own["reserve"]
     settings = {f"env.limits.{key}": value for key, value in limits.items() if f"env.limits.{key}" not in given}

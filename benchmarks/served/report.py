@@ -12,7 +12,8 @@ from wwwserve.games import OPEN
 from wwwserve.reserve_model import FALLBACK
 
 CONTROL = "constant"
-AS_TRAINED, WAVES, SLOW = "as trained", "waves", "slow"
+AS_TRAINED, WAVES, SLOW, SEAT = "as trained", "waves", "slow", "seat"
+WITHOUT_LIMIT = ", no make-or-buy"
 _HEADLINE = {
     "as trained": ("PPO with the formula", "none"),
     "fallback": ("PPO with the formula", "fallback"),
@@ -56,11 +57,30 @@ def scores_of(results: Found, market: str, policy: str, limits: str) -> dict[str
     return {key: np.array([run[key] for run in runs]) for key in runs[0]}
 
 
+def _best_rival(results: Found) -> dict[str, Array]:
+    """The rival gets whichever of its limits gives its market the most."""
+    limits = (one + more for one in (AS_TRAINED, FALLBACK) for more in ("", WITHOUT_LIMIT))
+    return max((scores_of(results, WAVES, OPEN.rival, one) for one in limits), key=lambda one: one["welfare"].mean())
+
+
 def lead_over_rival(results: Found, policy: str, limits: str) -> str:
-    """The rival gets whichever of its two limits gives it more."""
-    rivals = (scores_of(results, WAVES, OPEN.rival, one) for one in (AS_TRAINED, FALLBACK))
-    scores = {"own": scores_of(results, WAVES, policy, limits), "rival": max(rivals, key=lambda one: one["welfare"].mean())}
+    scores = {"own": scores_of(results, WAVES, policy, limits), "rival": _best_rival(results)}
     return cell(lead(scores, "own", "rival"), "+z,.0f")
+
+
+def owner_gain(results: Found, policy: str) -> str:
+    sides = {"own": scores_of(results, SEAT, policy, AS_TRAINED), "rival": _best_rival(results)}
+    return cell(lead({name: {"welfare": one["own_reward"]} for name, one in sides.items()}, "own", "rival"), "+z,.0f")
+
+
+def owner_table(results: Found) -> str:
+    rows = []
+    for policy in dict.fromkeys(row["policy"] for row in results["rows"] if row["market"] == SEAT):
+        name, comma, rest = policy.partition(",")
+        rewards = scores_of(results, SEAT, policy, AS_TRAINED)["own_reward"].mean(axis=1)
+        rows.append([f"`{name}`{comma}{rest}", " / ".join(f"{one:,.0f}" for one in rewards), owner_gain(results, policy)])
+    rows.append([f"the rival, `{OPEN.rival}`", f"{_best_rival(results)['own_reward'].mean():,.0f}", ""])
+    return markdown(["in one seat among rivals", "own reward, by training seed", "the owner's gain"], rows)
 
 
 def as_trained_tables(results: Found) -> str:
@@ -76,7 +96,7 @@ def as_trained_tables(results: Found) -> str:
         for (policy, limits), own in rows_in(WAVES).items()
     ]
     outside, gains = [], []
-    for market in dict.fromkeys(row["market"] for row in results["rows"] if row["market"] not in {WAVES, SLOW}):
+    for market in dict.fromkeys(row["market"] for row in results["rows"] if row["market"] not in {WAVES, SLOW, SEAT}):
         own, constant = rows_in(market).values()
         gains.append((own["welfare"] - constant["welfare"]) / constant["rent"])
         gain = f"{gains[-1].mean():+.3f} ±{standard_error(gains[-1].mean(axis=0)):.3f}"

@@ -28,7 +28,7 @@ limits:                     # of each provider's owner, as on a node; docs/capac
   admission: null           # admission control; null = under a target, if a workload has ttft_s or tpot_s
   reject_set_back: false    # a request that can no longer be in time fails, instead of waiting for spare capacity
   reserve: formula          # what sizes the market's reserve: formula, learned, fallback, or the folder of a trained one; needs a target. With as_trained, null = as the card advises
-  make_or_buy: null         # stop buying what the own engine makes for less; null = only where nodes are predicted; needs a target
+  make_or_buy: null         # stop buying what the own engine makes for less; null = only where nodes are predicted; advised = as the card says; needs a target
   as_trained: false         # limits only veto, and a policy hands over outside its training; without a target, the other limits are a node's
 reward:
   slo_met: 1                # of an own request attained

@@ -285,7 +285,7 @@ class OwnerLimits:
     admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
     reserve: str | None = "formula"  # of the market: formula, learned, fallback, a trained folder; null = as the card advises
-    make_or_buy: bool | Literal["advised"] | None = None  # stop buying what costs less to make; null = where nodes are predicted
+    make_or_buy: bool | Literal["advised"] | None = None  # stop buying what costs less to make; null = only if served
     as_trained: bool = False  # limits only veto, and a policy hands over outside its training; without a target, as on a node
 
     @property

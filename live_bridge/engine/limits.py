@@ -1,5 +1,7 @@
 """Derives the scheduler's configuration and limits from a node's settings."""
 
+from typing import Any
+
 from live_bridge.config import NodeSettings, engine_profile
 from live_bridge.scheduler.events import LimitsConfigured
 from live_bridge.scheduler.requests import SchedulerConfig
@@ -8,6 +10,7 @@ from wwwserve.agents.policies.registry import folder_of, never_forwards, read_ca
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
 from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, OFF, ON
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
 
@@ -24,6 +27,29 @@ def scheduler_config(settings: NodeSettings, terms: MarketConfig, *, me: str, ke
         incarnation=incarnation,
         max_waiting=settings.limits.max_waiting,
     )
+
+
+def make_or_buy_of(settings: NodeSettings) -> tuple[int, str]:
+    """Return when the make-or-buy limit applies where peers set prices, and why."""
+    given, advised = settings.capacity.make_or_buy, settings.setup and settings.setup.make_or_buy
+    if given is not None:
+        source = f"the training of {settings.policy}" if settings.is_derived("capacity.make_or_buy") else "capacity.make_or_buy"
+        return (ON, f"{source} turns it on") if given else (OFF, f"{source} turns it off")
+    if not settings.reserve_target:
+        return OFF, "the node is no provider with a target"
+    if advised is None:
+        return ON, "that is the default of a provider with a target"
+    if advised:
+        return ON, f"the card of {settings.policy} advises it"
+    return AFTER_HANDOVER, f"the card of {settings.policy} advises against it while that policy decides"
+
+
+def make_or_buy_report(settings: NodeSettings, terms: MarketConfig, *, is_handed_over: bool) -> dict[str, Any]:
+    """Return its part of GET /status."""
+    when, reason = make_or_buy_of(settings) if terms.payment else (OFF, "this market has fixed prices")
+    if when == AFTER_HANDOVER and is_handed_over:
+        return {"applies": True, "reason": "the default provider decides after a handover"}
+    return {"applies": when == ON, "reason": reason}
 
 
 def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> LimitsConfigured:
@@ -55,7 +81,7 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         starts_warm=True,
         never_forwards=never_forwards(settings.policy),
         always_keeps_reserve=bool(settings.reserve_target),
-        make_or_buy=bool(settings.reserve_target) if capacity.make_or_buy is None else capacity.make_or_buy,
+        make_or_buy=make_or_buy_of(settings)[0],
         as_trained=capacity.as_trained and not was_trained_under_limits(read_card(folder) if folder else {}),
         formula_inside=capacity.as_trained and capacity.reserve_name in (FORMULA, FALLBACK),
     )

@@ -22,6 +22,7 @@ from live_bridge.deployment.setup import node_settings
 from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved
+from live_bridge.engine.limits import make_or_buy_report
 from live_bridge.engine.log_files import last_lines
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.process import check_paced
@@ -89,6 +90,7 @@ async def examine(settings: NodeSettings) -> int:
         others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users, doctor.load
         checks += [(check.__name__, "", check) for check in others]
         checks += [("reserve", "", doctor.reserve)] if settings.reserve_target else []
+        checks += [("buying", "", doctor.buying)] if load_terms(settings.market).payment else []
         checks += [("trade", "", doctor.trade), ("network", "", doctor.network)] if settings.is_invite_only else []
         for name, subject, check in checks:
             try:
@@ -483,6 +485,12 @@ class Doctor:
         observed = status.get("policy_inputs", {}).get("warning"), *status.get("quote", {}).get("warnings", ())
         handover = (status.get("handover") or {}).get("explanation")
         return f"the node {'has loaded' if handover else 'follows'} {version}{_caveats([handover, *warnings, *observed])}"
+
+    async def buying(self) -> str:
+        """Say whether the make-or-buy limit applies."""
+        report = (self._status or {}).get("make_or_buy")
+        report = report or make_or_buy_report(self._settings, load_terms(self._settings.market), is_handed_over=False)
+        return f"the make-or-buy limit {'applies' if report['applies'] else 'does not apply'}, since {report['reason']}"
 
     async def reserve(self) -> str:
         """Compare the trained reserve on disk with the one that the node runs."""

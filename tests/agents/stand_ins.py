@@ -9,7 +9,7 @@ import onnx
 import yaml
 from onnx import TensorProto, helper, numpy_helper
 
-from wwwserve.agents.policies.registry import ACTION_LEVELS, folder_of, read_card
+from wwwserve.agents.policies.registry import ACTION_LEVELS, THIS_POLICY, folder_of, read_card
 from wwwserve.market.action import ACTION_VERSION, MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
 
@@ -144,5 +144,13 @@ def policy_with_ranges(tmp_path, ranges):
     folder = shutil.copytree(folder_of("ppo_provider"), tmp_path / "mine")
     card = read_card(folder)
     card["observation"]["ranges"] = ranges
+    (folder / "card.yaml").write_text(yaml.safe_dump(card))
+    return folder
+
+
+def advising(folder, make_or_buy):
+    """Write that advice on the card in a folder."""
+    card = read_card(folder)
+    card["advice"] = {"policy": THIS_POLICY, "reserve": "fallback", "target_attainment": 0.99, "make_or_buy": make_or_buy}
     (folder / "card.yaml").write_text(yaml.safe_dump(card))
     return folder

@@ -6,15 +6,14 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-import yaml
 
 import wwwserve
+from tests.agents.stand_ins import advising
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
 from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.policies.handover import was_trained_under_limits, why_no_handover
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.policies.supervisor import Supervisor
-from wwwserve.conf import read_yaml
 from wwwserve.envs.config_files import with_overrides
 from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.market import quotes
@@ -120,21 +119,14 @@ def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_kee
         assert not one.world.node["is_outside"].any(), "a new episode begins with the policy"
 
 
-def advising(folder, applies):
-    """Copy ppo_router with that advice on its card."""
-    shutil.copytree(folder_of("ppo_router"), folder)
-    card = read_yaml(folder / "card.yaml")
-    card["advice"]["make_or_buy"] = applies
-    (folder / "card.yaml").write_text(yaml.safe_dump(card))
-    return folder
-
-
 @pytest.mark.parametrize(
     ("advice", "setting", "expected"),
     [(False, None, AFTER_HANDOVER), (True, None, ON), (None, None, ON), (False, True, ON), (True, False, OFF)],
 )
 def test_the_make_or_buy_limit_follows_the_card_unless_the_scenario_sets_it(tmp_path, advice, setting, expected):
-    policy = wwwserve.mix_policies("ppo_router", {0: advising(tmp_path / "mine", advice)}, 4)
+    policy = wwwserve.mix_policies(
+        "ppo_router", {0: advising(shutil.copytree(folder_of("ppo_router"), tmp_path / "mine"), advice)}, 4
+    )
     market = make_batch(simulation({"env.limits.make_or_buy": setting}), policy, 0, range(1), record=False)
     play_episodes(market, policy)
     assert market.world.node["make_or_buy"].tolist() == [expected, *[OFF if setting is False else ON] * 3]

@@ -183,13 +183,15 @@ def test_a_provider_env_warns_of_another_market_once_over_seeded_resets(capsys) 
 @pytest.mark.parametrize("card", ["A100", 0.5, {"gpu": "A100"}, {"config": "mine", "observation": {"ranges": {}}}])
 def test_a_card_of_a_users_own_is_ignored(card) -> None:
     class Plain(Idle):
+        name = "mine"
+
         def act(self, observation, mask):
             return mask[:, :15].reshape(-1, 3, 5).argmax(axis=2)
 
     policy = type("WithCard", (Plain,), {"card": card})()
     gymnasium.make("wwwserve/provider-v4", scenario="tiny", others=policy).reset(seed=0)
     served = wwwserve.configure(episodes.Settings, ["env=tiny", "market=open", "env.limits.as_trained=true"], "evaluate")
-    with_card, without = (episodes.run_seeds(served, wwwserve.load(one), 2, SEED).results[0] for one in (policy, Plain()))
+    with_card, without = (episodes.run_seeds(served, wwwserve.load(one), 2, SEED).played["mine"] for one in (policy, Plain()))
     assert np.array_equal(with_card.metrics["welfare"], without.metrics["welfare"])
 
 

@@ -36,6 +36,7 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.games import game_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.served_limits import ADVISED
 
 USUAL_PREDICTOR = {"length_predictor": None, "length_forecast_sigma": 0.5}
 """As in conf/env/_base.yaml."""
@@ -459,7 +460,8 @@ def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
-        settings.setdefault("capacity.make_or_buy", False)
+        if settings.setdefault("capacity.make_or_buy", False) == ADVISED:
+            settings["capacity.make_or_buy"] = None
     if "reserve" in limits and limits["headroom"] == HEADROOM:  # on a node, it would count as the owner's lower bound
         del settings["capacity.headroom"]
     if limits.get("as_trained"):  # what the twin does not have, the node must not take from a card

@@ -27,12 +27,13 @@ from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.policy_runner import PolicyRunner
 from live_bridge.scheduler.replay import header, replay
 from live_bridge.scheduler.tables import OWN_MODEL
-from tests.agents.stand_ins import policy_with_ranges
+from tests.agents.stand_ins import advising, policy_with_ranges
 from tests.live_bridge import shifting_traffic
 from tests.live_bridge.observability.helpers import samples
 from tests.live_bridge.schedulers import PATIENT, PROFILE, ReserveNode, context, news, runner_of, scheduler
 from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.registry import read_card
+from wwwserve.market.pricing import is_bound_by_make_or_buy
 
 STEP_S, SEED = 20, 7
 TRAINED_START_S, SLOW_START_S = 10.0, 100.0
@@ -137,6 +138,28 @@ async def test_a_handover_and_its_end_are_reported_and_the_learned_reserve_appli
     assert (node.handed_over, node.engine.reserve_rule, report["count"]) == ([], "fallback", 1)
     assert 0.0 < node.reserve.applied_s <= report["ended_s"] - report["began_s"]
     assert caplog.text.count("the handover has ended") == 1
+
+
+async def test_a_card_lifts_the_make_or_buy_limit_only_while_its_policy_decides_and_the_owner_agrees(node):
+    def status():
+        report = node.node_status.state()["make_or_buy"]
+        assert report["applies"] == is_bound_by_make_or_buy(node.engine.node)
+        return f"{report['applies']}: {report['reason']}"
+
+    assert status().startswith("True: that is the default")
+    advising(node.policy, False)
+    node.reload()
+    assert status().startswith(f"False: the card of {node.policy} advises against it")
+    node.reload(**{"capacity.as_trained": False})
+    assert status().startswith("True: that is the default")
+    node.reload(**{"capacity.as_trained": True, "capacity.make_or_buy": True})
+    assert status() == "True: capacity.make_or_buy turns it on"
+    node.reload(**{"capacity.make_or_buy": None})
+    await node.run(600)
+    assert status() == "True: the default provider decides after a handover"
+    assert replay(iter(json.loads(json.dumps(node.lines))), "here").different is None
+    node.reload(**{"capacity.make_or_buy": False})
+    assert status() == "False: capacity.make_or_buy turns it off"
 
 
 async def test_a_request_says_whether_the_default_provider_had_set_the_levels(node):

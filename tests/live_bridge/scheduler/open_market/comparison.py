@@ -8,7 +8,7 @@ import pytest
 
 import wwwserve
 from live_bridge.deployment.setup import node_settings
-from live_bridge.scheduler.events import PolicyDecided
+from live_bridge.scheduler.events import HandedOver, PolicyDecided
 from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, wrap
 from tests.live_bridge.scheduler.open_market.twin import Twin
 from tests.live_bridge.scheduler.twins import logged_requests, network_like
@@ -17,6 +17,7 @@ from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.sim import transport
 from wwwserve.market import power, quotes
+from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.provider import RELEASED
 
@@ -44,13 +45,18 @@ class MismatchError(AssertionError):
     pass
 
 
-def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=False, policy=None):
-    """Return how much has happened, or raise MismatchError."""
+def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=False, policy=None, handover_step=None):
+    """Return how much has happened, or raise MismatchError. With `handover_step`, the policy is served as trained until then."""
     env_overrides, node_overrides = GAMES[game]
+    if handover_step is not None:
+        env_overrides = env_overrides | {"env.limits.as_trained": True, "env.limits.make_or_buy": "advised"}
+        node_overrides = node_overrides | {"policy": policy, "capacity.as_trained": True, "capacity.reserve": "learned"}
     batch = _market(env_overrides, seed)
     settings = [_settings(node_overrides, is_releasable=node.releasable) for node in batch.world.node]
     shipped = wwwserve.load(policy or settings[0].policy)
     batch.set_quote(shipped.quote)
+    if handover_step is not None:
+        batch.write_providers({"make_or_buy": np.full(4, AFTER_HANDOVER)})
     counts = Counter()
     with pytest.MonkeyPatch.context() as patch:
         for difference in differences:
@@ -60,13 +66,19 @@ def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=F
         for one in settings:
             Twin(network, batch, one, shipped.quote, history)
         expected = _record_simulator(patch, batch.world)
-        for _ in range(steps):
+        for step in range(steps):
             actions = shipped.policy.act(batch.observations[0], batch.masks[0])
             if has_expensive_peers:
                 actions[1:] = within_mask(np.tile((4, 1, 4, 4), (3, 1)), batch.masks[0, 1:])
+            if handover_step is not None:  # an owner who buys whatever it may
+                actions[:1] = within_mask(np.array([(0, 4, 0, 4)]), batch.masks[0, :1])
+            if step == handover_step:
+                counts["overpaying before the handover"] = counts["overpaying"]
+                batch.write_providers({"is_outside": np.ones(4, int)})
             batch.step(actions[None])
             expected.update(observations=batch.observations[0], masks=batch.masks[0])
-            _repeat_step(network, batch, actions)
+            _repeat_step(network, batch, actions, hands_over=step == handover_step)
+            counts["overpaying"] += sum(node.state.overpays for node in network.nodes)
             for kind in COMPARED:
                 counts[kind] += len(expected[kind])
                 _check(f"{kind} differ by {network.now:g} s", history.pop(kind, []), expected.pop(kind))
@@ -98,11 +110,13 @@ def _settings(overrides, *, is_releasable):
     return node_settings(None, {"market": "open", "engine.release": "sleep" if is_releasable else None} | overrides)
 
 
-def _repeat_step(network, batch, actions):
+def _repeat_step(network, batch, actions, *, hands_over):
     for spec in logged_requests(batch, len(network.requests)):
         network.submit(spec)
     for node, (accept, forward, commit, price) in zip(network.nodes, actions.tolist(), strict=True):
         node.tell(PolicyDecided(accept, forward, commit, price=price))
+        if hands_over:
+            node.tell(HandedOver([0]))
     for _ in range(int(batch.scenario.decision_interval_s)):
         network.run_until(network.now + 1.0)
         for node in network.nodes:

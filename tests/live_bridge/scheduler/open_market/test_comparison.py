@@ -1,5 +1,6 @@
 """The shipped provider behaves the same on nodes as in `market-v4`, apart from the table in differences.py."""
 
+import shutil
 from itertools import cycle
 from pathlib import Path
 
@@ -10,9 +11,11 @@ from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
+from tests.agents.stand_ins import advising
 from tests.live_bridge.scheduler.open_market.comparison import COMPARED, GAMES, MismatchError, compare
 from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, table, wrap
 from tests.live_bridge.schedulers import PATIENT, scheduler
+from wwwserve.agents.policies.registry import folder_of
 
 DOCS = Path(__file__).parents[4] / "docs"
 STEPS = 45
@@ -50,6 +53,13 @@ def test_nodes_match_the_simulator(seed, game):
 @pytest.mark.long
 def test_nodes_match_the_simulator_among_expensive_peers():
     assert compare("reserve", 0, STEPS, has_expensive_peers=True)["forced to run"]
+
+
+@pytest.mark.long
+def test_nodes_match_the_simulator_across_a_handover_that_turns_the_make_or_buy_limit_on(tmp_path):
+    policy = str(advising(shutil.copytree(folder_of("ppo_provider_v4"), tmp_path / "mine"), False))
+    counts = compare("reserve", 0, STEPS, has_expensive_peers=True, policy=policy, handover_step=STEPS - 10)
+    assert counts["overpaying before the handover"] == 0 < counts["overpaying"]
 
 
 @pytest.mark.long
