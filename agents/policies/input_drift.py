@@ -1,7 +1,7 @@
 """Finds the inputs of a policy that stay far outside the ranges on its card. Nodes and evaluations use the same rule."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 
 import numpy as np
@@ -20,7 +20,9 @@ _WINDOW_S = 300.0
 _WARN_SHARE, _CLEAR_SHARE = 0.8, 0.2
 """Of a moving average over _WINDOW_S, so a warning begins and ends after about 8 minutes."""
 _MAX_STEP_S = 60.0
+"""The longest time for which one observation stands, unless the market is idle: a node then decides rarely."""
 _MAX_NAMED = 5
+_OWN_SHARE = "own_demand_share"
 _FEATURES = {feature.name: feature for feature in (*OBSERVATION_TABLE, *CAPACITY_TABLE, *FLEET_TABLE, *PRICE_TABLE, VARIATION)}
 
 
@@ -65,18 +67,23 @@ class InputDrift:
         self._averages = np.zeros((rows, 2))
         self._needs_users = np.array([name in _OF_OWN_USERS for name in self.names], bool)
         self._share = np.zeros((rows, len(self.names)))
+        self._was_idle = np.zeros(rows, bool)
         self.is_outside = np.zeros(self._share.shape, bool)
         self.values = np.zeros(self._share.shape)
         """The latest value of each row and name that was far outside."""
 
     def record(self, observations: np.ndarray, span_s: float) -> None:
         """Take observations of shape (rows, entries), `span_s` after the previous ones."""
-        span_s = min(span_s, _MAX_STEP_S)
+        is_idle = ~has_demand(observations)
+        if span_s > _MAX_STEP_S:
+            self._share[is_idle | self._was_idle] *= math.exp((_MAX_STEP_S - span_s) / _WINDOW_S)
+            span_s = _MAX_STEP_S
+        self._was_idle = is_idle
         if VARIATION.name in self.names:
             observations = with_variation(observations, self._averages, span_s)
         values = observations[:, self._columns]
         has_users = observations[:, [AT.load_slow]] > IDLE_LOAD
-        counts = has_demand(observations)[:, None] & (has_users | ~self._needs_users)
+        counts = ~is_idle[:, None] & (has_users | ~self._needs_users)
         is_far = counts & (self._distance(values) > self._margin)
         self._share += (is_far - self._share) * -math.expm1(-span_s / _WINDOW_S)
         self.is_outside = self._share > np.where(self.is_outside, _CLEAR_SHARE, _WARN_SHARE)
@@ -87,11 +94,12 @@ class InputDrift:
         self._share[rows] = self._averages[rows] = 0.0
         self.is_outside[rows] = False
 
-    def resize(self, rows: int) -> None:
-        """A row that is added begins as the first one stands: the engines of a node meet the same traffic."""
-        kept = np.where(np.arange(rows) < len(self.values), np.arange(rows), 0)
+    def resize(self, rows: int, reused: Container[int] = ()) -> None:
+        """A row that is added or `reused` begins like the one most often outside: a node's engines meet the same traffic."""
+        source = int(self._share.max(axis=1, initial=0.0).argmax())
+        kept = [row if row < len(self.values) and row not in reused else source for row in range(rows)]
         self._share, self.is_outside, self.values = self._share[kept], self.is_outside[kept], self.values[kept]
-        self._averages = self._averages[kept]
+        self._averages, self._was_idle = self._averages[kept], self._was_idle[kept]
 
     def _distance(self, values: np.ndarray) -> np.ndarray:
         return np.asarray(np.maximum(self._low - values, values - self._high))
@@ -107,6 +115,15 @@ class InputDrift:
             unit = "" if _FEATURES[name].unit in ("1", "share") else f" {_FEATURES[name].unit}"
             texts[name] = f"{name} {value}{unit} (trained on {low if low == high else f'{low} to {high}'})"
         return texts
+
+
+def why_outside_alone(card: Mapping[str, Any]) -> str | None:
+    """Return None unless a provider is far outside as soon as all of its market's demand is its own."""
+    layout = card.get("observation", {})
+    _, high = layout.get("ranges", {}).get(_OWN_SHARE, (0.0, 1.0))
+    if 1.0 - high <= LOAD_MARGIN or _OWN_SHARE not in layout.get("entries", [_OWN_SHARE]):
+        return None
+    return f"its training always had peers, and a provider's own users made at most {high:.0%} of the demand ({_OWN_SHARE})"
 
 
 def _in_unit(feature: Feature, entry: float) -> str:

@@ -4,14 +4,16 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import TERMS_FILE, NodeSettings, load_terms
+from live_bridge.config import TERMS_FILE, NodeSettings, defaults, load_terms
 from live_bridge.deployment.policy_warnings import policy_warnings
 from live_bridge.deployment.user_code import read_sources
 from live_bridge.deployment.version import Version, policy_version, reserve_version
 from live_bridge.errors import UserError
+from live_bridge.peers.gossip import load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy, standby_for
 from live_bridge.scheduler.user_quote import import_payment_rule
 from wwwserve.agents.policies.handover import Standby, why_no_handover
+from wwwserve.agents.policies.input_drift import why_outside_alone
 from wwwserve.agents.policies.policy import LoadedPolicy, card_of
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
 from wwwserve.market.quote_function import Kind, UserQuote
@@ -78,6 +80,12 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
     warnings = [*policy_warnings(policy, settings, terms)]
     if settings.capacity.as_trained and (obstacle := _why_never_handed_over(policy, settings, terms)):
         warnings.append(f"{policy.name} never hands over outside its training, since {obstacle}")
+    standby = standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None
+    if standby and (reason := why_outside_alone(card_of(policy.policy))) and _is_alone(settings):
+        warnings.append(
+            f"unless a peer joins, {policy.name} hands over to the default provider for good after about 8 minutes of traffic: "
+            f"{reason}; join a network, or try it among peers with `live_bridge up`"
+        )
     return Deployment(
         settings=settings,
         terms=terms,
@@ -87,8 +95,18 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
         payment_rule=_payment_rule(settings, terms),
         warnings=warnings,
         sources=read_sources(),
-        standby=standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None,
+        standby=standby,
     )
+
+
+def _is_alone(settings: NodeSettings) -> bool:
+    """Whether the node joins nobody, has met nobody, and is not set up for others to join. Own engines are each other's peers."""
+    if len(settings.per_engine()) > 1:
+        return False
+    usual = defaults()
+    is_prepared = settings.network != usual["network"] or settings.peers.allowed_networks != usual["peers"]["allowed_networks"]
+    expects_peers = settings.join or settings.is_invite_only or settings.ledger.url or settings.advertise or is_prepared
+    return settings.is_closed_to_peers or not (expects_peers or load_known_peers(Path(settings.data_dir)))
 
 
 def _why_never_handed_over(policy: LoadedPolicy, settings: NodeSettings, terms: MarketConfig) -> str | None:

@@ -157,14 +157,14 @@ class PeriodicTasks:
         """Query the policy and apply its decision; if it fails, apply the paper's rules.
 
         An idle market keeps a decision for longer: a policy draws its levels, and each draw would move stake in the ledger, and be
-        news to every peer.
+        news to every peer. A handover keeps the usual interval, since only a decision can end it.
         """
         view, now = self._runner.view, self._runner.clock.now()
         first = view.engine(0)
         node = first.node
         situation = self._policy_runner.loads, node.peers_alive, view.is_down(), view.handed_over()
         has_work = view.open_requests() or first.load.record.running or sum(node.market_demand) > NO_DEMAND_TPS
-        if has_work or view.may_release_an_engine(now) or node.paper_rules or situation != self._situation:
+        if has_work or view.may_release_an_engine(now) or node.paper_rules or view.handed_over() or situation != self._situation:
             self._situation, self._stirred_s = situation, now
         if now - self._stirred_s < CALM_S or now - self._decided_s >= IDLE_DECISION_S:
             self._decided_s = now

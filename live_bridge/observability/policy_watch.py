@@ -28,6 +28,7 @@ class PolicyWatch:
         self._tell = tell
         self._identity: object = None
         self._drift: InputDrift | None = None
+        self._removed: set[int] = set()  # engines whose index a new one may take
         self._outliers: dict[str, str] = {}
         self._warning: str | None = None
         self._choices: Counter[tuple[str, str]] = Counter()
@@ -58,8 +59,9 @@ class PolicyWatch:
         self._follow(policy)
         if self._drift is None:
             return []
-        self._drift.resize(engine_count)
-        self._drift.forget(np.array([index not in listed for index in range(engine_count)]))
+        self._drift.resize(engine_count, reused=self._removed)
+        self._removed = {index for index in range(engine_count) if index not in listed}
+        self._drift.forget(np.array([index in self._removed for index in range(engine_count)]))
         return [int(index) for index in np.flatnonzero(self._drift.is_outside.any(axis=1))]
 
     def _follow(self, policy: LoadedPolicy) -> dict[str, Any]:

@@ -101,3 +101,23 @@ def test_only_demand_that_is_steadier_than_any_in_training_is_outside(swing, is_
         drift.record(rows, 20.0)
     expected = {"demand_variation": "demand_variation 0.01 (trained on 0.06)"} if is_outside else {}
     assert drift.outliers(drift.is_outside) == expected
+
+
+@pytest.mark.parametrize("step_s", [20, 100, 300])
+def test_idle_time_counts_in_full_however_rarely_it_is_observed(step_s):
+    drift = drift_of(ranges=RANGES)
+    assert after(drift, 3000, prompt=0.9)
+    for _ in range(300 // step_s):
+        drift.record(observation(market_load=0.0, load_slow=0.0), step_s)
+    assert drift.is_outside.any()
+    drift.record(observation(), 300.0)
+    assert not drift.is_outside.any()
+
+
+def test_one_observation_after_a_long_gap_neither_begins_nor_ends_a_warning():
+    drift = drift_of(ranges=RANGES)
+    drift.record(observation(prompt=0.9), 3000.0)
+    assert not drift.is_outside.any()
+    after(drift, 600, prompt=0.9)
+    drift.record(observation(), 3000.0)
+    assert drift.is_outside.any()

@@ -57,3 +57,15 @@ def test_outlying_inputs_are_logged_once_and_shown_until_the_policy_changes(tmp_
     node.policy = load_policy("ppo_provider", 5.0, 0)
     node.runs_after(5)
     assert node.watch.report()["policy_inputs"] == {"outside": [], "warning": None}
+
+
+@pytest.mark.parametrize(
+    "listings", [[(2, 1), (2, 3)], [(2, 3)], [(1,), (1, 2)], [(0,), (0, 1)], [(2, 1), (2, 3), (2, 1), (1,), (1, 2, 3, 4)]], ids=str
+)
+def test_engines_stay_outside_in_whatever_order_they_are_replaced(tmp_path, listings):
+    node = WatchedNode(str(policy_with_ranges(tmp_path, {"start_time": [0.1, 0.2]})))
+    node.runs_after(900)
+    count = 0
+    for listed in (0, 1), *listings:
+        count = max(count, max(listed) + 1)
+        assert node.watch.engines_outside(node.policy, count, listed) == sorted(listed)

@@ -9,7 +9,7 @@ from live_bridge.clock import Clock
 from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.metrics import EngineLoad
 from live_bridge.engine.periodic import PeriodicTasks
-from live_bridge.scheduler.events import EngineSize, PeersUpdated, RequestArrived
+from live_bridge.scheduler.events import EngineSize, HandedOver, PeersUpdated, RequestArrived
 from live_bridge.scheduler.policy_runner import PolicyDecision
 from tests.live_bridge.schedulers import PROFILE, context, news, runner_of, scheduler
 
@@ -35,7 +35,7 @@ def test_what_an_engine_tells_of_itself_replaces_its_profile_and_is_logged_once(
         assert told(1, 1000) == told(1, 1000) == (places + 44, 1000, 4096, 3)
 
 
-async def test_an_idle_market_keeps_its_decision_until_there_is_demand_or_another_policy() -> None:
+async def test_an_idle_market_keeps_its_decision_until_there_is_demand_a_handover_or_another_policy() -> None:
     now = Mock(return_value=0.0)
     runner, policy = runner_of(scheduler(), Clock(1.0, now)), Mock(loads=0)
     tasks = PeriodicTasks(context(runner=runner, policy_runner=policy), Mock(), Mock())
@@ -49,6 +49,10 @@ async def test_an_idle_market_keeps_its_decision_until_there_is_demand_or_anothe
 
     assert [await decisions(30), await decisions(600)] == [6, 2]
     policy.loads += 1
+    assert await decisions(100) == 6
+    runner.dispatch(HandedOver([0]))
+    assert await decisions(100) == 20
+    runner.dispatch(HandedOver([]))
     assert await decisions(100) == 6
     runner.dispatch(PeersUpdated([[*news("ann", 6)[:-1], (0.0, 0.0, 50.0)]]))
     assert await decisions(100) == 20
