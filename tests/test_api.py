@@ -70,8 +70,8 @@ INTERNAL_SINCE_0_5_0 = (
     ),
 )
 """Prefixes of changed names that were new in 0.4.0 or 0.5.0, and not in their docs/api.md."""
-NAMESAKES = ("wwwserve.agents.reserve.episode.play:",)
-"""Internal functions that only share their name with a documented one."""
+NAMESAKES = "wwwserve.agents.reserve.episode.play:", "wwwserve.agents.policies.mixtures.LoadedPolicy.__getattribute__:"
+"""Internal functions that only share their name with a documented one, and a method that every object has."""
 Sources = dict[str, str]
 
 
@@ -226,7 +226,7 @@ def test_the_documented_names_of_a_later_release_are_called_as_before(tmp_path: 
 def test_no_tuple_grows_by_means_of_grown_from_after_0_5_0() -> None:
     listed = [name.rpartition(".") for name, entry in FORMER.items() if isinstance(entry, int)]
     today = {
-        (name, len(kind._fields)) for module, _, name in listed if isinstance(kind := getattr(import_module(module), name), type)
+        (name, len(kind._fields)) for module, _, name in listed if isinstance(kind := vars(import_module(module)).get(name), type)
     }
     nodes = [node for text in snapshot("8ddb45e").values() if "@grown_from" in text for node in ast.parse(text).body]
     classes = [node for node in nodes if ast.unparse(node).startswith("@grown_from")]
