@@ -39,7 +39,7 @@ def row(deployment: Deployment, episodes: int) -> dict[str, Any]:
     inputs = ["benchmarks.quote.served:play", scenario("waves"), terms("open"), vars(deployment), episodes]
     return {
         "policy": deployment.label,
-        "has_learned_quote": has_quote_weights(deployment.policy),
+        "has_learned_quote": has_quote_weights(str(deployment.policy)),
         "reserve": deployment.reserve,
         "scores": cached(Path("runs/quote/served"), inputs, partial(play, deployment, episodes)),
     }

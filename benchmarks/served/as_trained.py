@@ -62,6 +62,7 @@ def main() -> None:
             Deployment(TRAINED, str(folder), reserve, as_trained=True, make_or_buy=advised_make_or_buy(read_card(folder)))
         )
     rows = []
+    controls: dict[str, Any] = {}
 
     def add_row(market: str, simulation: Simulation, one: Deployment, episodes: int, among: Deployment | None = None) -> float:
         count = 2 if args.quick else episodes
