@@ -61,7 +61,7 @@ def main() -> None:
         trained.append(
             Deployment(TRAINED, str(folder), reserve, as_trained=True, make_or_buy=advised_make_or_buy(read_card(folder)))
         )
-    rows = []
+    rows: list[dict[str, Any]] = []
     controls: dict[str, Any] = {}
 
     def add_row(market: str, simulation: Simulation, one: Deployment, episodes: int, among: Deployment | None = None) -> float:
