@@ -95,6 +95,12 @@ def test_the_market_refuses_an_action_that_ignores_the_masks(tmp_path: Path) -> 
 
 
 @pytest.mark.adapters
+def test_the_environment_for_torchrl_and_the_task_for_benchmarl_pass_their_checks(tmp_path: Path) -> None:
+    done = run(".venv-torchrl", tmp_path, "-m", "tests.torchrl_checks")
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.adapters
 def test_jobs_of_a_multirun_run_on_two_nodes_of_ray(tmp_path: Path) -> None:
     (tmp_path / "cluster.py").write_text(CLUSTER)
     (tmp_path / "own.yaml").write_bytes((ROOT / "examples" / "own_scenario.yaml").read_bytes())

@@ -24,10 +24,12 @@ if TYPE_CHECKING:
     from wwwserve.conf import ConfigError
     from wwwserve.conf.compose import configure
     from wwwserve.envs.batch import BatchedMarket
+    from wwwserve.envs.benchmarl_task import MarketTask
     from wwwserve.envs.config_files import Simulation, profiles, scenario, terms
     from wwwserve.envs.env import MarketAECEnv, MarketParallelEnv, env, parallel_env, raw_env
     from wwwserve.envs.gym import MarketVectorEnv
     from wwwserve.envs.sb3 import MarketVecEnv
+    from wwwserve.envs.torchrl_env import MarketTorchEnv
     from wwwserve.market.payment import Sale
     from wwwserve.market.quote_function import Offer
 
@@ -51,6 +53,7 @@ _MODULES = {
 }
 _HOMES = {name: module for module, names in _MODULES.items() for name in names}
 __all__ = list(_HOMES)
+_HOMES |= {"MarketTorchEnv": "envs.torchrl_env", "MarketTask": "envs.benchmarl_task"}  # need an extra, so `import *` skips them
 MARKETS: dict[str, dict[str, Any]] = {game.version: {"market": game.market, **game.arguments} for game in reversed(GAMES)}
 """The arguments that make each version of the environment. The newest is always the market of competing providers."""
 
@@ -66,7 +69,7 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *_HOMES})
+    return sorted({*globals(), *__all__})
 
 
 former_names.FINDER.install()

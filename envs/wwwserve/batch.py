@@ -278,10 +278,11 @@ class BatchedMarket:
         self.dollars: NDArray[np.float64] = np.zeros(shape)  # spent on engines in the last step
         self.truncated: NDArray[np.bool_] = np.zeros(self.networks, np.bool_)
 
-    def reset(self, seed: int | None = None, *, skip_networks: int = 0) -> None:
+    def reset(self, seed: int | None = None, *, skip_networks: int = 0, only: NDArray[np.bool_] | None = None) -> None:
         """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use.
 
         skip_networks   with a seed: added to `first_network`
+        only            (networks,): which networks start again, while the others go on; None = all
         """
         if seed is None and self.needs_seed:
             warnings.warn(
@@ -291,20 +292,22 @@ class BatchedMarket:
             )
         self.needs_seed = False
         self._compile_if_due()
+        chosen = np.arange(self.networks)[slice(None) if only is None else only].tolist()
         if seed is not None:
             first = self._made_of["first_network"] + skip_networks
-            for n in range(self.networks):
+            for n in chosen:
                 put(self.records.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
                 put(self.records.net[n], "episode", 0)
         with self._timing():
-            self._step_share(0, self.networks, np.zeros((1, 1), np.int64), reset=True)
+            for begin, end in [(0, self.networks)] if only is None else [(n, n + 1) for n in chosen]:
+                self._step_share(begin, end, np.zeros((1, 1), np.int64), reset=True)
         if self.stagger and seed is not None:
-            for n in range(self.networks):
+            for n in chosen:
                 turn = (n // self.copies + 1) * self.copies
                 put(self.records.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
-        self._rewards[:] = self._unshaped_rewards[:] = 0.0
-        self._parts[:] = self.latencies[:] = self.latency_penalties[:] = self.dollars[:] = 0.0
-        self.truncated[:] = False
+        self.rewards[chosen] = self._unshaped_rewards[chosen] = 0.0
+        self.reward_parts[chosen] = self.latencies[chosen] = self.latency_penalties[chosen] = self.dollars[chosen] = 0.0
+        self.truncated[chosen] = False
 
     def set_controller(self, controller: str, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
         """Let providers (indices within a network; None = all) of networks follow "paper" rules, or "policy": the actions given."""
