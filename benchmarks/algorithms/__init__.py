@@ -1,0 +1,1 @@
+"""Standard algorithms in three tasks: docs/baselines.md."""

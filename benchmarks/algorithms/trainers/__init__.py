@@ -1,0 +1,1 @@
+"""Each module has `train(training, on_update)`, and imports one library."""

@@ -1,0 +1,92 @@
+"""Does one job of `python -m benchmarks.algorithms`, in the environment of its trainer. Only exports are scored."""
+
+import sys
+import time
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+import wwwserve
+from benchmarks.algorithms.design import QUICK, SEARCH_SEED, TASKS, TEST_SEED, VALIDATION_SEED, Budget, Task, Training
+from benchmarks.algorithms.jobs import RULES, SEARCH, Job, read, store
+from wwwserve.agents.evaluation.episodes import Trajectory, play_episodes, score_episodes
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.training.stored.run_state import locked
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.env import parallel_env
+
+
+def play(task: Task, policy: LoadedPolicy, seed: int, episodes: int) -> tuple[BatchedMarket, Trajectory]:
+    made = parallel_env(**wwwserve.MARKETS[task.version]).batch
+    simulation = wwwserve.Simulation(env=made.scenario, market=made.terms)
+    market = simulation.batch(networks=episodes, seed=seed, dispatch=policy.dispatch, autoreset=False)
+    return market, play_episodes(market, policy)
+
+
+def validate(task: Task, name: str, episodes: int) -> list[float]:
+    """Return the welfare by episode."""
+    _, played = play(task, wwwserve.load(name, seed=VALIDATION_SEED), VALIDATION_SEED, episodes)
+    return list(played.rewards.sum(axis=1).round(1).tolist())
+
+
+def score(task: Task, name: str, episodes: int) -> dict[str, Any]:
+    """Play the test episodes. `owner_reward` is that of the first provider, while the others play the task's rule."""
+    policy = wwwserve.load(name, seed=TEST_SEED)
+    market, played = play(task, policy, TEST_SEED, episodes)
+    attainment = float(score_episodes(market, played).attainment.mean())
+    scores = {"attainment": round(attainment, 4), "welfare": played.rewards.sum(axis=1).round(1).tolist()}
+    if task.has_owner_gain:
+        mixed = wwwserve.mix_policies(task.rule, {0: wwwserve.load(name, seed=TEST_SEED)}, providers=market.providers)
+        scores["owner_reward"] = play(task, mixed, TEST_SEED, episodes)[1].rewards[:, 0].round(1).tolist()
+    return scores
+
+
+def train(training: Training, folder: Path, shares: tuple[float, ...], episodes: int) -> dict[str, Any]:
+    """Export to `folder` and validate after each share of the steps. `cpu_s` leaves that time out, and the imports."""
+    trainer = import_module(f"benchmarks.algorithms.trainers.{training.algorithm.trainer}")
+    due, curve = [share * training.steps for share in shares], {}
+    began_s = time.process_time()
+
+    def on_update(steps: int, model: Any) -> None:
+        nonlocal began_s, due
+        if due and steps >= due[0]:
+            paused_s = time.process_time()
+            due = [point for point in due if point > steps]
+            curve[steps] = round(float(np.mean(validate(training.task, str(wwwserve.export(model, folder)), episodes))), 1)
+            print(f"{steps} agent-steps, {paused_s - began_s:.0f} CPU s: welfare {curve[steps]}", flush=True)
+            began_s += time.process_time() - paused_s
+
+    trainer.train(training, on_update)
+    assert not due, "a trainer reports its last update"
+    return {"cpu_s": round(time.process_time() - began_s, 1), "steps": list(curve), "validation": list(curve.values())}
+
+
+def measure(job: Job, budget: Budget, inputs: dict[str, Any], folder: Path) -> dict[str, Any]:
+    task = TASKS[job.task]
+    if job.algorithm == RULES:
+        return {
+            name: {"validation": validate(task, name, budget.search_episodes), **score(task, name, budget.test_episodes)}
+            for name in (task.rule, "random")
+        }
+    algorithm, policy = task.algorithms[job.algorithm], folder.resolve() / "policy"
+    if job.part == SEARCH:
+        trainings = [Training(task, algorithm, rate, budget.search_steps, SEARCH_SEED) for rate in budget.rates]
+        trials = [{"rate": one.rate, **train(one, policy, (1.0,), budget.search_episodes)} for one in trainings]
+        return {"rate": max(trials, key=lambda trial: trial["validation"][-1])["rate"], "trials": trials}
+    training = Training(task, algorithm, inputs["rate"], budget.steps, int(job.part))
+    return train(training, policy, budget.curve_shares, budget.curve_episodes) | score(task, str(policy), budget.test_episodes)
+
+
+def main(name: str, path: str, folder: str, quick: str = "") -> None:
+    job, budget = Job(*name.split("/")), QUICK if quick else Budget()
+    with locked(Path(folder, name)):
+        inputs, commit = job.inputs(budget, read(Path(path))), source()._asdict()
+        assert inputs, "the search comes first"
+        store(Path(path), job, {"inputs": inputs, **commit, **measure(job, budget, inputs, Path(folder, name))})
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
