@@ -23,18 +23,19 @@ import numpy as np
 import onnx
 import torch
 import yaml
-from gymnasium.spaces import Box, MultiDiscrete, flatdim
+from gymnasium.spaces import Box, Discrete, MultiDiscrete, flatdim
 from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
 from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
 from stable_baselines3.common.base_class import BaseAlgorithm
-from stable_baselines3.common.policies import ActorCriticPolicy
+from stable_baselines3.common.policies import ActorCriticPolicy, BasePolicy
 from stable_baselines3.common.torch_layers import MlpExtractor
 from stable_baselines3.common.vec_env import VecNormalize
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations
+from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations, score_gap
 from wwwserve.agents.policies.export_layers import WARM_START_RULE, linear_layers
+from wwwserve.agents.policies.export_libraries import Network, network_of
 from wwwserve.agents.policies.fleet_rules import CEILING
 from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.policies.policy import (
@@ -56,7 +57,10 @@ from wwwserve.agents.policies.policy import (
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     CARD_VERSION,
+    FLAT_CARD_VERSION,
+    LOGITS,
     POLICY_FILE,
+    Q_VALUES,
     STAGES,
     PolicyError,
     action_levels,
@@ -66,11 +70,12 @@ from wwwserve.agents.policies.registry import (
     read_card,
     require_markups,
 )
-from wwwserve.agents.policies.selection_layers import PartlyFixedHeads, card_entries, selection_of, widen
+from wwwserve.agents.policies.selection_layers import PartlyFixedHeads, Selected, card_entries, selection_of, widen
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE, PRICE_LEVELS, mask_width
+from wwwserve.envs.selection import Names, Selection
+from wwwserve.market.action import ACTION_VERSION, MASK_SIZE, PRICE_LEVELS, mask_width
 from wwwserve.market.market_config import OPEN_VERSION
-from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names, mask_size
+from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, mask_size
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
 
 TOLERANCE = 1e-5
@@ -79,7 +84,7 @@ LOG_PROB_TOLERANCE = 1e-4
 """The same for the log-probability of an action, which sums the errors of all heads."""
 DEFAULT_INTERVAL_S = 20.0
 _RECURRENT_RULE = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
-_SERVABLE = 'train in an environment with mask="info" and actions="levels", and without wrappers that change observations'
+_SERVABLE = 'train in an environment with mask="info", and without wrappers that change observations'
 
 Scores = Mapping[str, Mapping[str, Mapping[str, Sequence[float] | None]]]
 """Scenario -> metric -> policy -> [point, low, high], the interquartile mean over seeds and its 95 % interval; null: no value."""
@@ -164,12 +169,11 @@ class _RecurrentActor(torch.nn.Module):
 class _NormalizedActor(torch.nn.Module):
     """An actor behind the frozen statistics of a VecNormalize, which computes in float64: a variance can be as low as 1e-8."""
 
-    def __init__(self, actor: torch.nn.Module, statistics: VecNormalize, name: str, entries: list[int] | None) -> None:
+    def __init__(self, actor: torch.nn.Module, statistics: VecNormalize, name: str, entries: list[int]) -> None:
         super().__init__()
         self.actor, self.clip = actor, float(statistics.clip_obs)
         self.observation_size, self.memory_size = SIZE_BY_VERSION[version_of(actor)], getattr(actor, "memory_size", 0)
         moments: Any = statistics.obs_rms
-        entries = entries or list(range(self.observation_size))
         if statistics.observation_space.shape != (len(entries),):
             rule = f"must be for observations of shape ({len(entries)},), got {statistics.observation_space}"
             raise PolicyError(f"{name}: vec_normalize {rule}; pass the one that this policy was trained with")
@@ -232,21 +236,25 @@ def _logit_count(actor: torch.nn.Module, version: int) -> int:
 
 
 def export(
-    policy: torch.nn.Module | BaseAlgorithm | PolicyLike,
+    policy: torch.nn.Module | BaseAlgorithm | PolicyLike | Any,
     folder: str | Path,
     origin: Origin | None = None,
     *,
     decision_interval_s: float | None = None,
     vec_normalize: VecNormalize | None = None,
     price_levels: Sequence[float] | None = None,
+    heads: Names = None,
+    fixed_levels: Mapping[str, int] | None = None,
+    q_values: bool = False,
 ) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
-    policy   a model of PPO, MaskablePPO or RecurrentPPO, its policy, or an actor: a torch module that maps observations,
-             (n, 106), to logits (n, 20): 5 each of accept, forward, commit and price;
-             in older markets, (n, 95) or (n, 73) to (n, 15). It is left as it is.
+    policy   a model of PPO, A2C, MaskablePPO, RecurrentPPO, DQN or QR-DQN, or its policy; an RLlib module;
+             a BenchMARL experiment with one shared MLP; or an actor: a torch module that maps observations, (n, 106), to logits
+             (n, 20), 5 each of accept, forward, commit and price, or to those of the flat actions, (n, 625);
+             in older markets, (n, 95) or (n, 73) to (n, 15) or (n, 125). It is left as it is.
              A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory).
-             A model or policy brings along the interval, price levels, `heads` and `entries` of its environment.
+             All but an actor bring along the interval, price levels, `heads` and `entries` of their environment.
              A trained policy, named as in `load`, is copied with its card
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
     origin   the record of a run of train.py; other trainers leave it out
@@ -254,42 +262,47 @@ def export(
              None = the environment's, or else 20
     vec_normalize  of the training, whose statistics of observations become part of the network; None = the model's, if it has one
     price_levels   `market.price_levels` of the training, each with a logit; None = the environment's, the origin's, or five
+    heads, fixed_levels  of the training, if the network has outputs for only some heads; None = the environment's, or all
+    q_values       whether an actor's outputs are Q-values of flat actions. The policy then takes the best allowed action
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that acts differently
              on observations from the simulator
     """
     target = Path(folder)
-    if not isinstance(policy, torch.nn.Module | BaseAlgorithm):
-        if any(argument is not None for argument in (origin, decision_interval_s, vec_normalize, price_levels)):
-            rule = "origin, decision_interval_s, vec_normalize and price_levels need a torch module or a model"
+    trained = network_of(policy, target.name)
+    if trained is None:
+        arguments = origin, decision_interval_s, vec_normalize, price_levels, heads, fixed_levels
+        if q_values or any(argument is not None for argument in arguments):
+            rule = "all arguments but policy and folder need a torch module or a model"
             raise PolicyError(f"{target.name}: {rule}, got {type(policy).__name__}; leave them out to copy a trained policy")
         return _copy_trained(policy, target)
-    trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
-    terms = _training_terms(policy)
+    terms = _training_terms(policy if isinstance(policy, BaseAlgorithm) else trained)
     if decision_interval_s is None:
         decision_interval_s = terms.get("decision_interval_s", DEFAULT_INTERVAL_S)
     if price_levels is None:
         price_levels = terms.get("price_levels")
     if not 0.0 < decision_interval_s < math.inf:
         raise PolicyError(f"{target.name}: decision_interval_s must be above 0 and finite, got {decision_interval_s}")
-    steps = policy.num_timesteps if isinstance(policy, BaseAlgorithm) else 0
+    network_steps = trained.agent_steps if isinstance(trained, Network) else 0
+    steps = policy.num_timesteps if isinstance(policy, BaseAlgorithm) else network_steps
     origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
-    actor = actor_of(trained, target.name)
     selection = selection_of(trained)
     if selection and price_levels is None:
         price_levels = selection.markups
     markups = _markups(target.name, price_levels, origin)
-    _check_logits(actor, target.name, len(markups))
+    actor = _copy_actor(trained, target.name)
+    selection = _selection(selection, actor, target.name, markups, heads, fixed_levels)
+    flat = _flat_kind(trained, actor, selection, target.name, q_values=q_values)
+    if isinstance(trained, SB3Policy) and not flat:
+        widen(actor, selection)
+    elif flat or selection.fixed or selection.entries:
+        actor = Selected(actor, selection, flat)
+    _check_logits(actor.eval(), target.name, selection if flat else None, len(markups))
     vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
     if vec_normalize is not None and vec_normalize.norm_obs:
-        actor = _NormalizedActor(actor, vec_normalize, target.name, selection.entry_indices if selection else None).eval()
+        actor = _NormalizedActor(actor, vec_normalize, target.name, selection.entry_indices).eval()
     _check_decisions(actor, target.name)
-    try:
-        content = to_onnx(actor)
-    except torch.onnx.OnnxExporterError as error:
-        cause = str(error.__cause__ or error).strip().partition("\n")[0]
-        advice = "use only operations of torch, and torch.where in place of an `if` on a tensor"
-        raise PolicyError(f"{target.name}: the network cannot be translated to ONNX ({cause}); {advice}") from error
+    content = _translate(actor, target.name)
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{target.name}.", dir=target.parent) as outer:
         staging = Path(outer) / target.name
@@ -297,13 +310,22 @@ def export(
         (staging / POLICY_FILE).write_bytes(content)
         card = _card(target.name, origin, hashlib.sha256(content).hexdigest(), actor, markups)
         (staging / CARD_FILE).write_text(card, encoding="utf-8")
-        _check_agreement(OnnxPolicy(staging), actor, trained, vec_normalize)
+        _check_agreement(OnnxPolicy(staging), actor, trained, selection, vec_normalize)
         if target.exists():
             for name in (POLICY_FILE, CARD_FILE):  # between the two, the card's checksum keeps the policy from being loaded
                 os.replace(staging / name, target / name)
         else:
             os.rename(staging, target)
     return target
+
+
+def _translate(actor: torch.nn.Module, name: str) -> bytes:
+    try:
+        return to_onnx(actor)
+    except torch.onnx.OnnxExporterError as error:
+        cause = str(error.__cause__ or error).strip().partition("\n")[0]
+        advice = "use only operations of torch, and torch.where in place of an `if` on a tensor"
+        raise PolicyError(f"{name}: the network cannot be translated to ONNX ({cause}); {advice}") from error
 
 
 def _copy_trained(policy: PolicyLike, target: Path) -> Path:
@@ -364,22 +386,28 @@ def _check_decisions(actor: torch.nn.Module, name: str) -> None:
 
 
 def _check_agreement(
-    exported: OnnxPolicy, actor: torch.nn.Module, trained: torch.nn.Module, statistics: VecNormalize | None
+    exported: OnnxPolicy, actor: torch.nn.Module, trained: torch.nn.Module, selection: Selection, statistics: VecNormalize | None
 ) -> None:
     error = gap(exported, actor)
     if not error <= TOLERANCE:
         advice = "avoid operations that enlarge rounding errors, such as a division by nearly 0"
         raise PolicyError(f"{exported.name}: ONNX and torch must agree to {TOLERANCE:g}, got {error:g}; {advice}")
-    error = log_prob_gap(exported, trained, statistics) if isinstance(trained, SB3Policy) else 0.0
+    error = log_prob_gap(exported, trained, selection, statistics) if isinstance(trained, SB3Policy) else 0.0
     if not error <= LOG_PROB_TOLERANCE:
         raise PolicyError(
             f"{exported.name}: the export must act as {type(trained).__name__} does, but their log-probabilities differ by "
             f"{error:.2g}; compute the logits only in the features extractor, mlp_extractor.forward_actor and action_net, "
             "or export a torch module that maps observations to logits"
         )
+    error = score_gap(exported, trained, selection, statistics) if isinstance(trained, Network) else 0.0
+    if not error <= LOG_PROB_TOLERANCE:
+        raise PolicyError(
+            f"{exported.name}: the export must act as the trained policy does, but their outputs differ by {error:.2g}; "
+            "use masks only to forbid actions, or export a torch module that maps observations to logits or Q-values"
+        )
 
 
-def _vec_normalize_of(policy: torch.nn.Module | BaseAlgorithm, name: str) -> VecNormalize | None:
+def _vec_normalize_of(policy: object, name: str) -> VecNormalize | None:
     """Find what normalises a model's observations. Refuse a model that has seen normalised ones and lacks the statistics."""
     if not isinstance(policy, BaseAlgorithm):
         return None
@@ -445,12 +473,19 @@ def plain(value: Any) -> Any:
 
 
 def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
-    """Copy the actor out of a policy, after checking its layout and weights."""
-    selection = selection_of(policy)
-    if selection and not isinstance(policy, SB3Policy):
-        raise PolicyError(f"{name}: must be an actor-critic policy, got {type(policy).__name__}; train with PPO or MaskablePPO")
-    if isinstance(policy, ActorCriticPolicy | MaskableActorCriticPolicy):
-        _check_layout(policy, name)
+    """Copy the actor out of a learner's policy, which has logits for each head, after checking its weights."""
+    actor = _copy_actor(policy, name)
+    if selection := selection_of(policy):
+        widen(actor, selection)
+    return actor.eval()
+
+
+def _copy_actor(policy: torch.nn.Module, name: str) -> torch.nn.Module:
+    if isinstance(policy, SB3Policy | Network):
+        _check_observations(policy, name)
+    elif isinstance(policy, BasePolicy):
+        raise PolicyError(f"{name}: must have an actor or a Q-network, got {type(policy).__name__}; train with PPO or DQN")
+    if isinstance(policy, SB3Policy):
         policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)
     has_rnn = any(isinstance(layer, torch.nn.RNNBase | torch.nn.RNNCellBase) for layer in policy.modules())
     if has_rnn and len(inspect.signature(policy.forward).parameters) > 1 and not hasattr(policy, "memory_size"):
@@ -462,39 +497,70 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
         if isinstance(weight, torch.Tensor) and not torch.isfinite(weight).all():
             bad = weight[~torch.isfinite(weight)][0].item()
             raise PolicyError(f"{name}: weights must be finite, got {bad} in {key}; train again with a lower learning rate")
-    if selection:
-        widen(actor, selection)
     return actor.eval()
 
 
-def _check_layout(policy: SB3Policy, name: str) -> None:
-    spaces = policy.observation_space, policy.action_space
-    if (selection := selection_of(policy)) and spaces[0].shape == selection.observation_space().shape:
-        return
-    fits = isinstance(spaces[0], Box) and spaces[0].shape in [(size,) for size in SIZE_BY_VERSION.values()]
-    heads = len(action_names(flatdim(spaces[0])))
-    if (
-        not fits
-        or not isinstance(spaces[1], MultiDiscrete)
-        or spaces[1].shape != (heads,)
-        or tuple(spaces[1].nvec[:PRICE]) != ACTION_NVEC
-    ):
-        expected = f"Box({SIZE_BY_VERSION[3]},) or Box({OBSERVATION_SIZE},) to MultiDiscrete({list(ACTION_NVEC)})"
-        expected += f", or Box({SIZE_BY_VERSION[OPEN_VERSION]},) to four such heads"
-        raise PolicyError(f"{name}: the policy must map {expected}, got {spaces[0]} to {spaces[1]}; {_SERVABLE}")
+def _check_observations(policy: SB3Policy | Network, name: str) -> None:
+    selection = selection_of(policy)
+    sizes = [len(selection.entry_indices)] if selection else sorted(set(SIZE_BY_VERSION.values()))
+    space = policy.observation_space
+    if not isinstance(space, Box) or space.shape not in [(size,) for size in sizes]:
+        expected = " or ".join(f"Box({size},)" for size in sizes)
+        raise PolicyError(f"{name}: the policy must map {expected} to actions, got {space} to {policy.action_space}; {_SERVABLE}")
 
 
-def _check_logits(actor: torch.nn.Module, name: str, prices: int) -> None:
+def _selection(
+    own: Selection | None,
+    actor: torch.nn.Module,
+    name: str,
+    markups: Sequence[float],
+    heads: Names,
+    fixed_levels: Mapping[str, int] | None,
+) -> Selection:
+    """Return the heads that the caller states, or else the selection of the environment, or else everything."""
+    if own and heads is None and fixed_levels is None:
+        return own
+    size = own.observation_size if own else SIZE_BY_VERSION[version_of(actor)]
+    try:
+        return Selection(size, tuple(markups), heads, fixed_levels, own.entries if own else None)
+    except ValueError as error:
+        raise PolicyError(f"{name}: {error}") from None
+
+
+def _flat_kind(trained: torch.nn.Module, actor: torch.nn.Module, selection: Selection, name: str, *, q_values: bool) -> str | None:
+    """Return LOGITS or Q_VALUES for a network over flat actions. The logits of one head are not flat, so any node runs them."""
+    count = math.prod(selection.sizes)
+    if isinstance(trained, SB3Policy | Network):
+        space = trained.action_space
+        is_flat = isinstance(space, Discrete) and space.n == count
+        if not is_flat and not (isinstance(space, MultiDiscrete) and space.nvec.tolist() == list(selection.sizes)):
+            rule = f"the policy must map observations to MultiDiscrete({list(selection.sizes)}) or Discrete({count})"
+            raise PolicyError(f"{name}: {rule}, got {space}; pass the heads and price_levels of its training")
+        has_q_values = isinstance(trained, Network) and trained.has_q_values
+        if q_values and not has_q_values:
+            raise PolicyError(f"{name}: q_values is for a torch module, and this policy has logits; leave it out")
+        q_values = has_q_values
+    else:
+        is_flat = _logit_count(actor, version_of(actor)) == count
+    if q_values:
+        return Q_VALUES
+    return LOGITS if is_flat and len(selection.sizes) > 1 else None
+
+
+def _check_logits(actor: torch.nn.Module, name: str, flat: Selection | None, prices: int) -> None:
+    size = SIZE_BY_VERSION[version_of(actor)]
     rule = (
         f"{name}: the actor must map observations (n, {SIZE_BY_VERSION[3]}) or (n, {OBSERVATION_SIZE}) to logits (n, {MASK_SIZE})"
         f", or (n, {SIZE_BY_VERSION[OPEN_VERSION]}) to (n, {mask_width(prices)}) for {prices} price_levels"
+        ", or to a logit or Q-value for each flat action"
     )
+    way_out = f"pass the heads of a network that has only some, and {_SERVABLE}"
     try:
-        logits = ActorPolicy(actor, 0).step(np.zeros((2, SIZE_BY_VERSION[version_of(actor)]), np.float32))
+        logits = ActorPolicy(actor, 0).step(np.zeros((2, size), np.float32))
     except Exception as error:
-        raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}. {_RECURRENT_RULE}") from error
-    if logits.shape != (2, mask_size(SIZE_BY_VERSION[version_of(actor)], prices)):
-        raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {_SERVABLE}")
+        raise PolicyError(f"{rule}, got {error!r}; {way_out}. {_RECURRENT_RULE}") from error
+    if logits.shape != (2, math.prod(flat.sizes) if flat else mask_size(size, prices)):
+        raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {way_out}")
 
 
 def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markups: Sequence[float]) -> str:
@@ -509,7 +575,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
     steps = {stage: getattr(origin, stage) for stage in STAGES if stage in stated or getattr(origin, stage)}
     return _dump(
         {
-            "format": CARD_VERSION,
+            "format": FLAT_CARD_VERSION if "flat" in heads else CARD_VERSION,
             "name": name,
             "reproduce": origin.command,
             "commit": origin.source.commit,

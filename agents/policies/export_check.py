@@ -10,26 +10,33 @@ from sb3_contrib.common.recurrent.type_aliases import RNNStates
 from stable_baselines3.common.policies import BasePolicy
 from stable_baselines3.common.vec_env import VecNormalize
 
+from wwwserve.agents.policies.export_libraries import Network
 from wwwserve.agents.policies.policy import OnnxPolicy, UniformPolicy
-from wwwserve.agents.policies.selection_layers import selection_of
 from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.market.action import head_sizes
+from wwwserve.envs.selection import Selection
+from wwwserve.envs.spaces import flat_masks
+from wwwserve.market.action import MASK_SIZE
 
 _SIMULATIONS = {2: ("wwwserve", "quotes"), 3: ("waves", "elastic"), 4: ("fleets", "elastic"), 5: ("waves", "open")}
 """Scenario and market by observation version."""
 _STEPS = 32
 
 
-@cache
 def real_observations(version: int) -> np.ndarray:
     """Return (steps, providers, entries) under random actions, of providers that are online and of others."""
+    return _real_steps(version)[0]
+
+
+@cache
+def _real_steps(version: int) -> tuple[np.ndarray, np.ndarray]:
     env, market = _SIMULATIONS[version]
     batch = Simulation(env=scenario(env), market=terms(market)).batch(networks=2)
-    player, steps = UniformPolicy(0), []
+    player, steps, masks = UniformPolicy(0), [], []
     for _ in range(_STEPS):
         steps.append(np.concatenate(batch.observations))
-        batch.step(player.act(steps[-1], np.concatenate(batch.masks)))
-    return np.array(steps)
+        masks.append(np.concatenate(batch.masks))
+        batch.step(player.act(steps[-1], masks[-1]))
+    return np.array(steps), np.array(masks)
 
 
 def next_logits(policy: OnnxPolicy, observations: np.ndarray) -> np.ndarray:
@@ -39,14 +46,33 @@ def next_logits(policy: OnnxPolicy, observations: np.ndarray) -> np.ndarray:
     return logits
 
 
-def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, vec_normalize: VecNormalize | None) -> float:
+def score_gap(exported: OnnxPolicy, trained: Network, selection: Selection, vec_normalize: VecNormalize | None) -> float:
+    """Ask a library for its logits or Q-values under masks, and return the largest error in those of allowed actions.
+
+    The error is relative to the largest one, if that exceeds 1.
+    """
+    rows, masks = (np.concatenate(steps) for steps in _real_steps(exported.observation_version))
+    masks = np.pad(masks[:, :MASK_SIZE], ((0, 0), (0, sum(selection.all_sizes) - MASK_SIZE)), constant_values=1)  # any prices
+    allowed = masks[:, selection.mask_indices]
+    scores = exported.logits(rows)
+    if exported.flat:
+        allowed = flat_masks(allowed, selection.sizes)
+    else:
+        scores = scores[:, selection.mask_indices]
+    seen = rows[:, selection.entry_indices]
+    normalized = vec_normalize.normalize_obs(seen) if vec_normalize else seen
+    with torch.no_grad(), torch.random.fork_rng(devices=[]):
+        expected = trained.scorer(torch.tensor(normalized), torch.tensor(allowed != 0)).numpy()
+    return float(np.abs(scores - expected)[allowed != 0].max() / max(1.0, np.abs(scores).max()))
+
+
+def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, selection: Selection, vec_normalize: VecNormalize | None) -> float:
     """Let an SB3 policy act as it does in training, and return the largest error in the log-probability of its actions.
 
     The error is relative to the largest logit, if that exceeds 1.
     """
     steps = real_observations(exported.observation_version)
-    selection = selection_of(trained)
-    seen = steps[..., selection.entry_indices] if selection else steps
+    seen = steps[..., selection.entry_indices]
     normalized = vec_normalize.normalize_obs(seen) if vec_normalize else seen
     exported.reset(math.inf)
     logits = torch.from_numpy(np.array([next_logits(exported, step) for step in steps]))
@@ -60,10 +86,8 @@ def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, vec_normalize: VecNo
     finally:
         trained.to(device)
         trained.set_training_mode(was_training)
-    if selection:
-        logits = logits[..., selection.mask_indices]
-        actions = actions.reshape(*logits.shape[:2], -1)
-    heads = torch.split(logits, list(selection.sizes if selection else head_sizes(logits.shape[-1])), -1)
+    actions = actions.reshape(*logits.shape[:2], -1)
+    heads = [logits] if exported.flat else torch.split(logits[..., selection.mask_indices], list(selection.sizes), -1)
     chosen = [head.log_softmax(-1).gather(-1, actions[..., [index]]) for index, head in enumerate(heads)]
     log_probs = torch.cat(chosen, -1).sum(-1)
     return float((log_probs - expected).abs().max() / logits.abs().max().clamp(min=1.0))

@@ -15,6 +15,11 @@ WARM_START_RULE = "a warm start needs one chain of Linear layers with agents.act
 def linear_layers(folder: Path) -> list[tuple[np.ndarray, np.ndarray]]:
     """Return each layer's weight (outputs, inputs) and bias, in order. PolicyError if no learner can start from them."""
     policy = OnnxPolicy(folder)
+    if policy.flat:
+        raise PolicyError(
+            f"agents.warm_start: {policy.name} has a network over flat actions, and this learner has logits for each head; "
+            "start from another policy"
+        )
     if "memory" in policy.card:
         raise PolicyError(f"agents.warm_start: {policy.name} is recurrent, and this learner is not; continue its run with resume=")
     if policy.card["observation"].get("normalized"):

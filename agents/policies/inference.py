@@ -14,6 +14,7 @@ os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # onnxruntime sends usage d
 import onnxruntime
 
 from wwwserve.agents.policies.adapters import without_release
+from wwwserve.agents.policies.flat_actions import FlatActions
 from wwwserve.agents.policies.fleet_rules import CEILING, TargetRule, has_load, is_surplus, switch
 from wwwserve.agents.policies.interface import (
     Actions,
@@ -85,11 +86,12 @@ class OnnxPolicy(Sampling):
     """A trained policy on disk: FOLDER/NAME/{policy.onnx, card.yaml}.
 
     Actions are sampled, as in training: the learned policy is a mixed strategy, and always taking the most probable levels performs
-    worse. One of observation version 4 decides without dice (`decide_switches`).
+    worse. One of observation version 4 decides without dice (`decide_switches`), and so does one with Q-values.
     A recurrent policy remembers each row from one `act` to the next, until `reset`.
     """
 
     lacks_market = False  # it has a quote function, which no market has been given
+    flat: FlatActions | None = None  # None: its heads are independent
     _skipped_networks = 0
     _latest: tuple[np.ndarray, np.ndarray, Sequence[int] | None] | None = None  # logits, observation and seed
 
@@ -112,10 +114,11 @@ class OnnxPolicy(Sampling):
         self._seed = sample_seed
         ceiling = self.card.get("ceiling", vars(CEILING))
         self._ceiling = validate(TargetRule, ceiling, lambda key: f"{self.folder / CARD_FILE}: ceiling.{key}")
+        self.flat = FlatActions(self.card) if "flat" in self.card["action"] else None
         memory = self.card.get("memory")
         self.memory = Memory(memory["size"], memory["interval_s"]) if memory else None
         self._model = _read_model(self.folder / POLICY_FILE, self.card)
-        self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
+        self._session = _open(self.folder / POLICY_FILE, self.card, self._model, self.flat)
         self._check_weights()
 
     def _check_weights(self) -> None:
@@ -132,7 +135,7 @@ class OnnxPolicy(Sampling):
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
         self.__dict__.update({"observation_version": 2, "_size": OBSERVATION_SIZE, "_stride": 1, "_ceiling": CEILING} | attributes)
-        self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
+        self._session = _open(self.folder / POLICY_FILE, self.card, self._model, self.flat)
 
     @property
     def state(self) -> Any:
@@ -165,7 +168,8 @@ class OnnxPolicy(Sampling):
         """Compute the logits of all heads.
 
         observation  (n, OBSERVATION_SIZE) float32, finite
-        returns      (n, levels of all heads) float32: those of accept, forward, commit and, in version 5, price
+        returns      (n, levels of all heads) float32: those of accept, forward, commit and, in version 5, price;
+                     for a network over flat actions, (n, actions): their logits or Q-values
         errors       PolicyError for another shape, or for values that are not finite, going in or coming out
         """
         rows = np.ascontiguousarray(observation, np.float32)
@@ -213,12 +217,16 @@ class OnnxPolicy(Sampling):
 
     def _choose(self, logits: np.ndarray, observation: np.ndarray, seed: Sequence[int] | None, mask: np.ndarray) -> Actions:
         if self.observation_version == FLEET_VERSION:
-            return decide_switches(logits, observation, mask, self._ceiling)
+            return decide_switches(self.flat.commit_logits(logits, mask) if self.flat else logits, observation, mask, self._ceiling)
+        if self.flat:
+            return self.flat.choose(logits, mask, seed, self._skipped_networks * len(observation))
         return choose_levels(logits, mask, seed, self._skipped_networks * len(observation))
 
     def unmasked_levels(self) -> Actions | None:
         """Return what the latest `act` would have chosen with the same draws and no mask; None before the first."""
-        return self._choose(*self._latest, np.ones_like(self._latest[0])) if self._latest else None
+        if not self._latest:
+            return None
+        return self._choose(*self._latest, np.ones((len(self._latest[0]), mask_width(len(markups_of(self.card)))), np.int8))
 
 
 def draw_stride(trained_s: float, decision_interval_s: float) -> int:
@@ -246,7 +254,10 @@ def choose_levels(logits: np.ndarray, mask: np.ndarray, seed: Sequence[int] | No
 
 
 class PartlyFixedPolicy(OnnxPolicy):
-    """A trained policy of which some levels are held fixed; where the mask forbids one, the policy chooses."""
+    """A trained policy of which some levels are held fixed; where the mask forbids one, the policy chooses.
+
+    A network over flat actions chooses among the actions that have these levels.
+    """
 
     def __init__(self, folder: str | Path, levels: Sequence[int], *, sample_seed: int | None = 0) -> None:
         """Take a level for each head, -1 for the policy's own; the rest and the errors as in OnnxPolicy."""
@@ -260,10 +271,13 @@ class PartlyFixedPolicy(OnnxPolicy):
             if level >= 0:
                 self._held_logits[mask_index(head, level)] = CERTAIN
         super().__init__(folder, sample_seed=sample_seed)
+        if self.flat:
+            self.flat.held = tuple(levels)
 
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
-        """See OnnxPolicy.logits; fixed levels get the highest logit."""
-        return super().logits(observation) + self._held_logits.reshape(-1)
+        """See OnnxPolicy.logits; fixed levels of independent heads get the highest logit."""
+        logits = super().logits(observation)
+        return logits if self.flat else logits + self._held_logits.reshape(-1)
 
 
 def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:
@@ -279,7 +293,7 @@ def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:
     return content
 
 
-def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
+def _open(path: Path, card: Mapping[str, Any], content: bytes, flat: FlatActions | None) -> Any:
     """Open an ONNX file in one thread: a policy is too small for more, and a node has other work."""
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = options.inter_op_num_threads = 1
@@ -291,7 +305,7 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
     inputs = len(card["observation"]["names"])
     for kind, nodes, name, width, memory in (
         ("input", session.get_inputs(), INPUT, inputs, MEMORY_INPUT),
-        ("output", session.get_outputs(), OUTPUT, mask_width(len(markups_of(card))), MEMORY_OUTPUT),
+        ("output", session.get_outputs(), OUTPUT, flat.count if flat else mask_width(len(markups_of(card))), MEMORY_OUTPUT),
     ):
         shapes = [(node.name, node.type, node.shape[1:], isinstance(node.shape[0], int)) for node in nodes]
         widths = {name: width} | ({memory: card["memory"]["size"]} if "memory" in card else {})

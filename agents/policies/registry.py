@@ -78,6 +78,10 @@ TARGET = re.compile(
 """An autoscaler, with a target other than its default: hpa:0.5."""
 _MAX_LISTED = 3
 CARD_VERSION = 1
+FLAT_CARD_VERSION = 2
+"""Of a network over flat actions, which a build that knows only CARD_VERSION must refuse."""
+LOGITS, Q_VALUES = "logits", "q_values"
+"""What such a network gives, as its card's `action.flat`."""
 CARD_FILE, POLICY_FILE = "card.yaml", "policy.onnx"
 ACTION_LEVELS = {"accept": ACCEPT_LEVELS, "forward": FORWARD_LEVELS, "commit": COMMIT_LEVELS}
 
@@ -299,7 +303,7 @@ def read_card(folder: Path) -> dict[str, Any]:
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise PolicyError(f"{path}: is not YAML ({str(error).splitlines()[0]}); export the policy again") from error
     way_out = f"retrain it with the card's `reproduce` or check out {entry_of(path, card, 'commit')}"
-    _expect(path, card, "format", CARD_VERSION, way_out)
+    _check_format(path, card, way_out)
     _check_steps(path, card)
     version = entry_of(path, card, "observation.version")
     if version not in list(NAMES_BY_VERSION):
@@ -310,6 +314,7 @@ def read_card(folder: Path) -> dict[str, Any]:
         _expect(path, card, f"action.levels.{head}", list(levels), way_out)
     if version == OPEN_VERSION:
         require_markups(f"{path}: action.levels.price", entry_of(path, card, "action.levels.price"))
+    _check_flat_actions(path, card, action_levels(version, markups_of(card)))
     if "memory" in card:
         size, interval_s = (entry_of(path, card, f"memory.{key}") for key in ("size", "interval_s"))
         if not (isinstance(size, int) and 0 < size <= 65_536 and isinstance(interval_s, int | float) and 0 <= interval_s <= 1e7):
@@ -320,6 +325,27 @@ def read_card(folder: Path) -> dict[str, Any]:
             raise PolicyError(f"{path}: quote_weights must map known names to [-20, 20], got {name}: {weight}; {way_out}")
     _check_ranges(path, card["observation"].get("ranges", {}))
     return dict(card)
+
+
+def _check_format(path: Path, card: Any, way_out: str) -> None:
+    if entry_of(path, card, "format") not in (CARD_VERSION, FLAT_CARD_VERSION):
+        raise PolicyError(f"{path}: format is {card['format']}, this build needs {CARD_VERSION} or {FLAT_CARD_VERSION}; {way_out}")
+
+
+def _check_flat_actions(path: Path, card: Mapping[str, Any], levels: Mapping[str, Sequence[Any]]) -> None:
+    if card["format"] == CARD_VERSION and "flat" not in card["action"]:
+        return
+    way_out = "export the policy again"
+    _expect(path, card, "format", FLAT_CARD_VERSION, way_out)
+    kind, heads, fixed = (entry_of(path, card, f"action.{key}") for key in ("flat", "heads", "fixed_levels"))
+    if kind not in (LOGITS, Q_VALUES):
+        raise PolicyError(f"{path}: action.flat must be {LOGITS} or {Q_VALUES}, got {kind}; {way_out}")
+    if not isinstance(fixed, dict) or not all(
+        isinstance(level, int) and 0 <= level < len(levels.get(head, ())) for head, level in fixed.items()
+    ):
+        raise PolicyError(f"{path}: action.fixed_levels must map heads to one of their levels, got {fixed}; {way_out}")
+    if not heads or heads != [head for head in levels if head not in fixed]:
+        raise PolicyError(f"{path}: action.heads must list the heads without a fixed level, in order, got {heads}; {way_out}")
 
 
 def _policies_inside(folder: Path) -> list[Path]:

@@ -1,6 +1,7 @@
 """Layers that give a network of some entries and heads the layout of every exported policy, so that any node runs it."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -66,7 +67,7 @@ def _identity(size: int) -> torch.nn.Linear:
 
 
 def selection_of(policy: torch.nn.Module) -> Selection | None:
-    """Return the selection of the environment in which a policy of Stable-Baselines3 was trained."""
+    """Return the selection of the environment in which a policy with an `action_space` was trained."""
     return getattr(getattr(policy, "action_space", None), "selection", None)
 
 
@@ -86,6 +87,28 @@ def widen(actor: Any, selection: Selection) -> None:
         actor.heads = heads if layer is own else torch.nn.Sequential(own, heads)
 
 
+class Selected(torch.nn.Module):
+    """Lets any network of a selection read whole observations. Logits of some heads become those of all, and flat outputs stay.
+
+    flat   LOGITS or Q_VALUES for a network over flat actions
+    """
+
+    def __init__(self, network: torch.nn.Module, selection: Selection, flat: str | None) -> None:
+        super().__init__()
+        self.features = torch.nn.Identity()
+        self.network = network
+        self.heads = torch.nn.Identity()
+        self.memory_size = getattr(network, "memory_size", 0)
+        self.flat_entries = {"flat": flat, "heads": selection.learned, "fixed_levels": selection.fixed} if flat else {}
+        widen(self, replace(selection, heads=None, fixed_levels=None) if flat else selection)
+
+    def forward(self, observation: torch.Tensor, memory: torch.Tensor | None = None) -> Any:
+        if memory is None:
+            return self.heads(self.network(self.features(observation)))
+        scores, memory = self.network(self.features(observation), memory)
+        return self.heads(scores), memory
+
+
 def card_entries(actor: torch.nn.Module) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return what a card says of these layers, under `observation` and under `action`."""
     observation, action = {}, {}
@@ -94,4 +117,6 @@ def card_entries(actor: torch.nn.Module) -> tuple[dict[str, Any], dict[str, Any]
             observation = {"entries": layer.names}
         elif isinstance(layer, PartlyFixedHeads):
             action = {"heads": layer.learned, "fixed_levels": layer.fixed}
+        elif isinstance(layer, Selected):
+            action = layer.flat_entries
     return observation, action

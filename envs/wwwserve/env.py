@@ -442,8 +442,8 @@ class MarketView:
             mask = Box(0, 1, (len(self._flat_levels) if self._flat else sum(self._sizes),), np.int8)
             self.observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
             self.action_spaces[agent] = FlatLevels(len(self._flat_levels)) if self._flat else Levels(self._heads, self._sizes[-1])
-            if self.selection and (self._heads == 1 or not self._flat):
-                self.action_spaces[agent] = self.selection.action_space()
+            if self.selection:
+                vars(self.action_spaces[agent])["selection"] = self.selection  # `export` finds it in a trained model
             with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms.markups)
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 

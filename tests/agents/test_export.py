@@ -161,7 +161,7 @@ def test_a_file_that_computes_something_else_is_never_published(
 
 @pytest.mark.parametrize(("width", "levels"), [(OBSERVATION_SIZE + 1, 5), (OBSERVATION_SIZE, 4)])
 def test_a_policy_of_another_layout_is_refused(tmp_path: Path, width: int, levels: int) -> None:
-    with pytest.raises(PolicyError, match=r"must map Box\(95,\) or Box\(73,\) to MultiDiscrete\(\[5, 5, 5\]\).*got Box.*mask="):
+    with pytest.raises(PolicyError, match=r"must map (Box\(73,\) or .*got Box.*mask=|.*Discrete\(125\), got Multi.*price_levels)"):
         export(learner(width=width, levels=levels).policy, tmp_path / "x", ORIGIN)
     assert list(tmp_path.iterdir()) == []
 
@@ -173,9 +173,9 @@ def test_a_foreign_model_is_exported_without_an_origin(tmp_path: Path) -> None:
     assert (card["observation"]["version"], card["action"]["interval_s"], card["training"]["agent_steps"]) == (3, 50, 7)
 
 
-@pytest.mark.parametrize(("inputs", "outputs"), [(95, 125), (110, 15)])
-def test_an_actor_of_flat_actions_or_other_observations_is_refused(tmp_path: Path, inputs: int, outputs: int) -> None:
-    with pytest.raises(PolicyError, match='mask="info" and actions="levels"'):
+@pytest.mark.parametrize(("inputs", "outputs"), [(95, 25), (110, 15)])
+def test_an_actor_of_other_actions_or_observations_is_refused(tmp_path: Path, inputs: int, outputs: int) -> None:
+    with pytest.raises(PolicyError, match='pass the heads.*mask="info"'):
         export(torch.nn.Linear(inputs, outputs), tmp_path / "mine")
 
 
