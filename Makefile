@@ -107,7 +107,7 @@ test-live: $(VENV)/.dev clients $(if $(shell command -v npm),coding-agents) ## r
 	$(RUN) -m pytest tests/live_bridge/vllm -m live $(ARGS)
 
 test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its environment; without `make adapters` they skip and say why
-	$(RUN) -m pytest tests/test_adapters.py tests/benchmarks/test_scale.py -m adapters $(ARGS)
+	$(RUN) -m pytest tests/test_adapters.py tests/test_library_exports.py tests/benchmarks/test_scale.py -m adapters $(ARGS)
 
 test-newest: ## `make test` with the newest versions that pyproject.toml allows, and which of them are not the pinned ones
 	rm -rf .venv-newest

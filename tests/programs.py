@@ -1,12 +1,15 @@
 """Runs the programs and the examples of the checkout."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
 import time
 from pathlib import Path
 from urllib.request import Request, urlopen
+
+import pytest
 
 from benchmarks.measure import ROOT
 from tests.serve import serve
@@ -20,6 +23,19 @@ def run_module(*words: str) -> str:
     done = subprocess.run([sys.executable, "-m", *words], cwd=ROOT, capture_output=True, text=True, timeout=900, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def run(venv: str, folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    """Run an environment's python in a folder of its own; without the environment, skip and say how it is made."""
+    python = ROOT / venv / "bin" / "python"
+    if not (ROOT / venv / ".adapter").exists():
+        pytest.skip(f"there is no whole {venv}; make adapters")
+    clean = {name: value for name, value in os.environ.items() if not name.startswith(("WANDB_", "HYDRA_", "RAY_"))}
+    cache = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
+    more = {"HOME": str(folder), "XDG_CACHE_HOME": cache, "PYTHONPATH": str(ROOT), "RAY_USAGE_STATS_ENABLED": "0"}
+    return subprocess.run(
+        [str(python), *words], cwd=folder, env=clean | more, capture_output=True, text=True, timeout=600, check=False
+    )
 
 
 def check_evaluates_and_serves(policy: str, folder: Path) -> None:

@@ -4,15 +4,13 @@ The programs are the examples of docs/tutorials/libraries.md. Here their market 
 used masks.
 """
 
-import os
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.doc_examples import LONG, Example
-from tests.programs import check_evaluates_and_serves
+from tests.programs import check_evaluates_and_serves, run
 
 ROOT = Path(__file__).parents[1]
 NOTE = re.compile(r"make test-adapters runs it in (\.venv-\w+)")
@@ -39,19 +37,6 @@ finally:
     cluster.shutdown()
 sys.exit(done.returncode)
 """
-
-
-def run(venv: str, folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    """Run an environment's python in a folder of its own; without the environment, skip and say how it is made."""
-    python = ROOT / venv / "bin" / "python"
-    if not (ROOT / venv / ".adapter").exists():
-        pytest.skip(f"there is no whole {venv}; make adapters")
-    clean = {name: value for name, value in os.environ.items() if not name.startswith(("WANDB_", "HYDRA_", "RAY_"))}
-    cache = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
-    more = {"HOME": str(folder), "XDG_CACHE_HOME": cache, "PYTHONPATH": str(ROOT), "RAY_USAGE_STATS_ENABLED": "0"}
-    return subprocess.run(
-        [str(python), *words], cwd=folder, env=clean | more, capture_output=True, text=True, timeout=600, check=False
-    )
 
 
 def strict(text: str) -> str:
