@@ -1,6 +1,6 @@
 # python train.py GROUP=OPTION KEY=VALUE ...
 # ${recorded:A,B} is A under recorded demand, whose episodes last a day, and B otherwise
-# ${learns_quote:A,B} is A for ppo and maskable_ppo in the open market, without paying users, fleets, drawn markets or independent learners
+# ${learns_quote:A,B} is A for ppo, maskable_ppo and exported in the open market, without paying users, fleets, drawn markets or independent learners
 defaults:
   - env: wwwserve
   - market: open

@@ -48,6 +48,7 @@ PROGRAMS = {
             *(f"markets.{name}" for name in ("batches", "drawn_markets", "provider_env", "shaped_reward")),
             *(f"reporting.{name}" for name in ("advice", "commands", "curve", "outputs")),
             *("config.run_config", "config.run_settings", "nn.view", "stored.readings", "learning", "quote_stage", "recipes"),
+            "exported",
         )
     },
     "wwwserve.agents.training.tune": {"train"},

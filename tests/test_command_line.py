@@ -29,6 +29,7 @@ def test_learners_come_before_baselines() -> None:
         "ppo_fleet",
         "recurrent_ppo",
         "mappo",
+        "exported",
         "league",
         "ppo_reserve",
     ]

@@ -20,6 +20,7 @@ from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
 from wwwserve.agents.training.config.run_config import RunConfig, announce_market, check_fits
+from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.run import finished_score, train_in
 from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
 from wwwserve.agents.training.stored.resume import (
@@ -47,6 +48,7 @@ EXAMPLES = {
     "agents.peer_weight=0.6": "train providers that cooperate",
     "env=trace-azure agents=maskable_ppo": "another scenario, another learner",
     "agents=hpa tracking=none": "evaluate a baseline, without training",
+    "agents=exported agents.policy=my_policy": "prepare the export of another trainer for a node",
     "market.duel_rate=0.2 agents.steps=2_000_000": "other values; --cfg job prints them all",
     "-m seed=0,1,2 hydra/launcher=joblib": "several runs in parallel; sequential without joblib",
     "resume=auto": "start a run; the same line continues it after a preemption",
@@ -63,8 +65,11 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     try:
         overrides = _with_auto_folder(resumed(given.overrides), is_sweep=given.multirun)
         runs = _configure_sweep(overrides) if given.multirun else [configure(RunConfig, overrides)]
+        key = "hydra.sweep.dir" if given.multirun else "hydra.run.dir"
+        folder = next((Path(text_of(override)) for override in reversed(overrides) if key_of(override) == key), None)
         for run in () if given.cfg else runs:
             check_fits(run)
+            recipe_of(run).check_folder(folder)  # before Hydra makes it
     except ConfigError as error:
         line.exit(2, f"{error}\n")
     if given.cfg:
@@ -171,6 +176,7 @@ def job(config: DictConfig) -> float:
         elif not run.resume and HydraConfig.get().mode == RunMode.MULTIRUN:
             run = continued(run, StoredRun(folder), given, occasion="join_sweep")
         run = continued(run, StoredRun(folder), given, occasion="command")
+        recipe_of(run).check_folder(folder)
         with locked(folder):
             score = finished_score(run, folder)
             if score is not None:

@@ -2,6 +2,8 @@
 
 import sys
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -23,8 +25,8 @@ from wwwserve.agents.training.algorithms.loop import LoopOptions, Trained
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
-from wwwserve.agents.training.quote_stage import learn_quote, with_exported_quote
-from wwwserve.agents.training.recipes import PolicyRecipe
+from wwwserve.agents.training.quote_stage import Levels, learn_quote, with_exported_quote
+from wwwserve.agents.training.recipes import PolicyRecipe, Recipe
 from wwwserve.agents.training.reporting import curve
 from wwwserve.agents.training.reporting.tracker import Tracker, wandb_run
 from wwwserve.agents.training.result import METRICS
@@ -51,16 +53,7 @@ def learn(
     run, threads = recipe.run, torch.get_num_threads()
     folder = options["folder"]
     if run.curve_seeds:
-        interval_s = run.training_env.decision_interval_s
-        compared = recipe.baselines()
-        baselines = list(run.game.curve_baselines)
-        baselines = compared[:2] if run.env.front_door or run.env.buyers else baselines
-        baselines = baselines[:1] if run.env.recorded else baselines
-        baselines += [name for name in TUNED_OPEN_RULES[:1] if name in compared]
-        points = curve.RECORDED_POINTS if run.env.recorded else None
-        options["on_update"] = curve.LearningCurve(
-            run.curve_simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
-        )
+        options["on_update"] = learning_curve(recipe, tracker, settings.steps)
     recorder = RangeRecorder(batch.observations.shape[-1], run.training_env.decision_interval_s)
     resumed = options.get("resumed")
     if resumed:
@@ -71,21 +64,43 @@ def learn(
         recorder.restore(resumed.input_counts.numpy())
     options["recorder"] = recorder
     options["probe"] = partial(_probe, run, batch, recorder)
-    try:
-        trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
-        if resumed and run.curve_seeds and trained.steps not in dict(read_curves(folder / METRICS).get(WELFARE_CURVE, [])):
-            options["on_update"](trained)  # the earlier start was stopped while it measured the last point
-        began_s = time.perf_counter()
-        quote, quote_steps = learn_quote(recipe, trained, tracker, available_cpus(), folder, resumed)
-    finally:  # a run that is stopped has its curves, too
-        torch.set_num_threads(threads)
-        is_preempted = run.resume == AUTO and isinstance(sys.exception(), Terminated)  # its grace time is short
-        picture = None if is_preempted else draw_curves(folder / METRICS, folder / "curves.png")
-    if "on_update" in options and picture:
-        tracker.picture("curve/all", picture, trained.steps)
+    with drawing_curves(run, tracker, folder, lambda: trained.steps):
+        try:
+            trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
+            if resumed and run.curve_seeds and trained.steps not in dict(read_curves(folder / METRICS).get(WELFARE_CURVE, [])):
+                options["on_update"](trained)  # the earlier start was stopped while it measured the last point
+            began_s = time.perf_counter()
+            quote, quote_steps = learn_quote(recipe, Levels.of(trained, run), tracker, available_cpus(), folder, resumed)
+        finally:
+            torch.set_num_threads(threads)
     ranges = recorder.ranges() or _exported_ranges(run, folder)
     trained = replace(trained, quote_steps=quote_steps, imitation_steps=imitation_steps, warm_start_steps=warm_start_steps)
     return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=ranges), quote
+
+
+def learning_curve(recipe: Recipe, tracker: Tracker, steps: int) -> curve.LearningCurve:
+    run, compared = recipe.run, recipe.baselines()
+    baselines = list(run.game.curve_baselines)
+    baselines = compared[:2] if run.env.front_door or run.env.buyers else baselines
+    baselines = baselines[:1] if run.env.recorded else baselines
+    baselines += [name for name in TUNED_OPEN_RULES[:1] if name in compared]
+    points = curve.RECORDED_POINTS if run.env.recorded else None
+    interval_s = run.training_env.decision_interval_s
+    return curve.LearningCurve(
+        run.curve_simulation, run.curve_seeds, baselines, interval_s, tracker, steps, run.first_quote(), points
+    )
+
+
+@contextmanager
+def drawing_curves(run: RunSettings, tracker: Tracker, folder: Path, steps: Callable[[], int]) -> Iterator[None]:
+    """Draw curves.png at the end, also of a run that is stopped. One that goes on logs it at `steps`."""
+    try:
+        yield
+    finally:
+        is_preempted = run.resume == AUTO and isinstance(sys.exception(), Terminated)  # its grace time is short
+        picture = None if is_preempted else draw_curves(folder / METRICS, folder / "curves.png")
+    if run.curve_seeds and picture:
+        tracker.picture("curve/all", picture, steps())
 
 
 def _steps_before(run: RunSettings, settings: Learner, batch: TrainingBatch, earlier: Path | None) -> tuple[int, int]:
@@ -144,20 +159,29 @@ def _trade(batch: TrainingBatch) -> dict[str, float]:
     }
 
 
-def export_policy(
-    run: RunSettings, trained: Trained, quote: QuoteFunction, tracker: Tracker, *, folder: Path, command: str | None
-) -> Path:
-    """Write the policy into the run's folder, with a card that says where it came from."""
-    origin = Origin(
+def origin_of(run: RunSettings, tracker: Tracker, folder: Path, command: str | None) -> Origin:
+    """Return what a card says of its run, without what the run has learned."""
+    return Origin(
         config=asdict(run),
         seeds={"train": run.seed, "evaluation": [run.eval_first_seed, run.eval_seeds]},
         source=source(),
-        agent_steps=trained.steps,
-        wall_s=trained.wall_s,
+        agent_steps=0,
+        wall_s=0.0,
         run=folder.resolve().name,
         wandb=wandb_run(tracker),
         command=command or default_command(asdict(run)),
         scores={},
+    )
+
+
+def export_policy(
+    run: RunSettings, trained: Trained, quote: QuoteFunction, tracker: Tracker, *, folder: Path, command: str | None
+) -> Path:
+    """Write the policy into the run's folder, with a card that says where it came from."""
+    origin = replace(
+        origin_of(run, tracker, folder, command),
+        agent_steps=trained.steps,
+        wall_s=trained.wall_s,
         quote_weights=quote.weights,
         ranges=trained.ranges,
         quote_steps=trained.quote_steps,

@@ -4,17 +4,19 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, Self
 
 import numpy as np
 
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.policies.lineup import playable
+from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, quote_on, read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.algorithms import quote_search
 from wwwserve.agents.training.algorithms.loop import QUOTE_SEARCH, Checkpoint, Trained, read_checkpoint, write_checkpoint
-from wwwserve.agents.training.recipes import PolicyRecipe
+from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.agents.training.recipes import ServedRecipe
 from wwwserve.agents.training.reporting import curve
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE
@@ -27,8 +29,21 @@ _VALIDATION_EPISODES = 8, 64
 _CURVE_POINTS = 4
 
 
+class Levels(NamedTuple):
+    """The policy that sets the levels while its quote is searched."""
+
+    player: Callable[[int], LoadedPolicy]  # a copy that draws with this seed
+    steps: int  # agent-steps of its training, at which the search's curve begins
+    budget: int  # agent-steps, of which the search plays `quote_search.share`
+
+    @classmethod
+    def of(cls, trained: Trained, run: RunSettings) -> Self:
+        interval_s = run.training_env.decision_interval_s
+        return cls(lambda seed: playable(trained.policy, seed, interval_s), trained.steps, trained.steps)
+
+
 def learn_quote(
-    recipe: PolicyRecipe, trained: Trained, tracker: Tracker, threads: int, folder: Path | None, resumed: Checkpoint | None
+    recipe: ServedRecipe, levels: Levels, tracker: Tracker, threads: int, folder: Path | None, resumed: Checkpoint | None
 ) -> tuple[QuoteFunction, int]:
     """Return the quote that goes with trained levels, and its search's agent-steps. Generations are checkpointed in `folder`."""
     run, settings = recipe.run, recipe.run.quote_search
@@ -38,26 +53,25 @@ def learn_quote(
         return _without_search(start, stored)
     given = recipe.quote_simulations(settings)
     markets = quote_search.paired_markets(given, settings.pairs, threads)
-    count = quote_search.generation_count(markets, int(settings.share * trained.steps))
+    count = quote_search.generation_count(markets, int(settings.share * levels.budget))
     if not count:
-        print(f"quote search: {trained.steps:,} agent-steps are too few for a generation; raise agents.steps or quote_search.share")
+        print(f"quote search: {levels.budget:,} agent-steps are too few for a generation; raise agents.steps or quote_search.share")
         return _without_search(start, stored)
 
-    interval_s = run.training_env.decision_interval_s
-
     def welfare(quote: QuoteFunction, simulations: Sequence[Simulation], seed: int, episodes: int) -> float:
-        policy = replace(playable(trained.policy, seed, interval_s), quote=quote)
+        policy = replace(levels.player(seed), quote=quote)
         return sum(float(welfare_by_episode(one, policy, seed, episodes).mean()) for one in simulations)
 
-    state = _first_state(start, {"steps": trained.steps, **asdict(settings)}, stored)
+    budget = {} if levels.budget == levels.steps else {"budget": levels.budget}  # a learner's checkpoint has none
+    state = _first_state(start, {"steps": levels.steps, **budget, **asdict(settings)}, stored)
     save = _saver(folder, state)
     for values, step in state["log"]:  # a resumed run has dropped all metrics after its learner's last step
         tracker.log(values, step)
     quote, left = QuoteFunction(tuple(state["weights"])), range(len(state["log"]), count)
-    results = quote_search.generations(markets, playable(trained.policy, 0, interval_s).policy, quote, settings, left, run.seed)
+    results = quote_search.generations(markets, levels.player(0).policy, quote, settings, left, run.seed)
     with progress_bar("quote search", len(left)) as advance:
         for done, (quote, reward) in enumerate(results, left.start + 1):
-            values, step = {"quote/reward_mean": reward}, trained.steps + round(settings.share * trained.steps * done / count)
+            values, step = {"quote/reward_mean": reward}, levels.steps + round(settings.share * levels.budget * done / count)
             if run.curve_seeds and done * _CURVE_POINTS % count < _CURVE_POINTS:
                 values["quote/welfare"] = welfare(quote, [run.curve_simulation], curve.SEED, run.curve_seeds)
             state["weights"] = list(quote.weights)

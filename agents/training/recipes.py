@@ -1,4 +1,4 @@
-"""The five kinds of run. Each has its own checks, and those that train a policy have their own batch and advice.
+"""The six kinds of run. Each has its own checks, and those that train a policy have their own batch and advice.
 
 Settings are checked before anything slow is loaded, so batches and advice are imported when they are needed.
 """
@@ -8,17 +8,26 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from wwwserve.agents.policies.registry import check_markups, folder_of, markups_of, read_card
+from wwwserve.agents.policies.registry import check_markups, folder_of, markups_of, member_folder, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.config.run_settings import RunSettings
-from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner, QuoteSearch, ReserveLearner, SB3Learner
+from wwwserve.agents.training.config.settings import (
+    DrawnMarkets,
+    Exported,
+    FineTuning,
+    Learner,
+    QuoteSearch,
+    ReserveLearner,
+    SB3Learner,
+)
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.conf import ConfigError
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.games import FLEET, OPEN
-from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.quote_function import Kind
 
 if TYPE_CHECKING:
@@ -28,6 +37,13 @@ if TYPE_CHECKING:
 RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
 """Fewer, since each episode lasts a day."""
 _QUOTE_WINDOW_S = 2400.0
+_HOMES = {
+    2: "market=wwwserve or market=quotes",
+    3: "market=elastic, or for a fleet env.front_door.miss_worth_s",
+    4: "env=fleets",
+    5: "env=wwwserve market=open",
+}
+"""Settings that give each version of the observation."""
 _NO_DRAWN_MARKETS = "does not work beside drawn_markets; remove it, or set drawn_markets=null"
 _NO_FINE_TUNING = "does not work with preset=finetune, which adapts a trading node's policy; remove one"
 _LIFTED_LIMITS = (
@@ -48,6 +64,9 @@ class Recipe:
 
     def check(self) -> None:
         """Raise ValueError for settings that do not work in this kind of run."""
+
+    def check_folder(self, folder: Path | None) -> None:
+        """Raise ConfigError if the run must not write to `folder` or to its `output`. None stands for a new folder in runs/."""
 
     def unused_settings(self) -> Iterator[Unused]:
         yield from ()
@@ -92,24 +111,89 @@ class ReserveRecipe(Recipe):
 
 
 @dataclass(frozen=True)
-class PolicyRecipe(Recipe):
-    """The default: trains a policy in `env` and the scenarios of `mixture`."""
-
-    agents: Learner
+class ServedRecipe(Recipe):
+    """A run that ends with a policy for nodes."""
 
     def check(self) -> None:
         if self.run.env.recorded:
             Simulation(env=self.run.env.for_training(), market=self.run.market)  # checks the training days
 
     def unused_settings(self) -> Iterator[Unused]:
-        run, agents = self.run, self.agents
-        if run.market.quote_peers and agents.most_losses:
-            yield ("agents.most_losses",), "in a market with quotes; set market.most_losses"
+        run = self.run
         if run.quote_search and not run.quote_search.share:
             search = tuple(f"quote_search.{name}" for name in ("pairs", "sigma", "learning_rate", "mixture"))
             yield search, "while the quote function is not learned; set quote_search.share above 0"
         elif not run.market.quote_peers:
             yield ("quote_search",), "without quotes; use market=quotes or market=open"
+
+    def simulations(self, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
+        from wwwserve.agents.training.markets.batches import simulations
+
+        return simulations(self.run.training_env, market, mixture)
+
+    def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
+        """Recorded days are cut into windows, since a search needs many episodes."""
+        from wwwserve.agents.training.markets.batches import windows_of
+
+        given = self.simulations(self.run.market, self.run.mixture if settings.mixture is None else settings.mixture)
+        return [replace(one, env=windows_of(one.env, _QUOTE_WINDOW_S)) for one in given]
+
+    def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
+        """Find out how nodes should serve the exported policy, and score it that way."""
+        from wwwserve.agents.training.reporting.advice import advise_reserve
+
+        return advise_reserve(self.run, policy, tracker, steps)
+
+    def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
+        from wwwserve.agents.training.reporting.commands import next_commands
+
+        return next_commands(self.run, policy, folder, advice.card_entries.get("advice", {}).get("reserve"))
+
+
+@dataclass(frozen=True)
+class ExportedRecipe(ServedRecipe):
+    """Prepares the export of any trainer for nodes."""
+
+    agents: Exported
+
+    def check(self) -> None:
+        super().check()
+        run, source = self.run, self.agents.folder
+        card = read_card(source)
+        if "members" in card:
+            rule = "has a policy for each provider, and the quote search needs one that all share"
+            raise ValueError(f"agents.policy: {source} {rule}; name one, such as {member_folder(source, 0)}")
+        version = card["observation"]["version"]
+        if version != run.observation_version:
+            rule = f"reads observations of version {version}, and this run has version {run.observation_version}"
+            raise ValueError(f"agents.policy: {source} {rule}; use the settings of its training, such as {_HOMES[version]}")
+        if version == OPEN_VERSION and markups_of(card) != run.market.markups:
+            trained, here = (",".join(map(str, levels)) for levels in (markups_of(card), run.market.markups))
+            rule = f"was trained with the price levels [{trained}], and this market has [{here}]"
+            raise ValueError(f"agents.policy: {source} {rule}; set 'market.price_levels=[{trained}]'")
+
+    def check_folder(self, folder: Path | None) -> None:
+        run, source = self.run, self.agents.folder.resolve()
+        rule = f"would write into agents.policy={self.agents.policy}, which must stay as it is"
+        if (folder or Path("runs")).resolve().is_relative_to(source):
+            raise ConfigError(f"the run's folder in {folder or 'runs'} {rule}; set another hydra.run.dir")
+        for key, parent in ("hydra.run.dir", folder), ("output", run.output):
+            copy = Path(parent or "", run.title).resolve()
+            if parent and (copy.is_relative_to(source) or source.is_relative_to(copy)):
+                raise ConfigError(f"{key}={parent} with name={run.title} {rule}; set another {key} or name")
+
+
+@dataclass(frozen=True)
+class PolicyRecipe(ServedRecipe):
+    """The default: trains a policy in `env` and the scenarios of `mixture`."""
+
+    agents: Learner
+
+    def unused_settings(self) -> Iterator[Unused]:
+        run, agents = self.run, self.agents
+        if run.market.quote_peers and agents.most_losses:
+            yield ("agents.most_losses",), "in a market with quotes; set market.most_losses"
+        yield from super().unused_settings()
         imitation = getattr(agents, "imitation", None)
         if imitation and agents.warm_start:
             yield ("agents.imitation",), "beside agents.warm_start; remove one of the two"
@@ -124,18 +208,6 @@ class PolicyRecipe(Recipe):
                 ("agents.league.self_play_prob", "agents.league.snapshot_every"),
                 "without past selves; raise agents.league.snapshots",
             )
-
-    def simulations(self, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
-        from wwwserve.agents.training.markets.batches import simulations
-
-        return simulations(self.run.training_env, market, mixture)
-
-    def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
-        """Recorded days are cut into windows, since a search needs many episodes."""
-        from wwwserve.agents.training.markets.batches import windows_of
-
-        given = self.simulations(self.run.market, self.run.mixture if settings.mixture is None else settings.mixture)
-        return [replace(one, env=windows_of(one.env, _QUOTE_WINDOW_S)) for one in given]
 
     def batch(self, seed: int, threads: int) -> "TrainingBatch":
         from wwwserve.envs.batch import announce_compilation
@@ -156,17 +228,6 @@ class PolicyRecipe(Recipe):
 
     def learner_settings(self, batch: "TrainingBatch") -> Learner:
         return self.agents
-
-    def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
-        """Find out how nodes should serve the exported policy, and score it that way."""
-        from wwwserve.agents.training.reporting.advice import advise_reserve
-
-        return advise_reserve(self.run, policy, tracker, steps)
-
-    def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
-        from wwwserve.agents.training.reporting.commands import next_commands
-
-        return next_commands(self.run, policy, folder, advice.card_entries.get("advice", {}).get("reserve"))
 
 
 @dataclass(frozen=True)
@@ -286,6 +347,8 @@ def recipe_of(run: RunSettings) -> Recipe:
         return DrawnRecipe(run, agents, run.drawn_markets) if run.drawn_markets else PolicyRecipe(run, agents)
     refuse_conflicts({f"agents={agents.name}": run.finetune}, _NO_FINE_TUNING)
     refuse_conflicts({f"agents={agents.name}": run.drawn_markets}, _NO_DRAWN_MARKETS)
+    if isinstance(agents, Exported):
+        return ExportedRecipe(run, agents)
     return ReserveRecipe(run, agents) if isinstance(agents, ReserveLearner) else BaselineRecipe(run)
 
 

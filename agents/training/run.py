@@ -19,9 +19,11 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy_warnings import each_warning_once
+from wwwserve.agents.policies.registry import read_card
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.config.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
-from wwwserve.agents.training.config.settings import Learner, ReserveLearner
+from wwwserve.agents.training.config.settings import Exported, Learner, ReserveLearner
+from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.reporting.tracker import Run, Tracker
 from wwwserve.agents.training.reporting.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
 from wwwserve.agents.training.result import METRICS, Result
@@ -70,6 +72,7 @@ def train(
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
     check_fits(run)
+    recipe_of(run).check_folder(folder)
     if folder is None:
         folder = _auto_folder(run) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
     run = continued(run, StoredRun(earlier_folder(run.resume, folder)))
@@ -150,12 +153,12 @@ def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, R
         earlier = run_folder_of(Path(run.resume))
         resumed, tracker_id = _resume(run, Path(run.resume))
         changes = inputs.describe_changes(earlier)
-        if changes:
+        if changes and resumed:
             warn_once(f"resume: {changes}; this run uses the new content, but starts from the same weights")
     state = RunState(tracker_id=tracker_id)
     if tracker_id:  # a tracked run that continues keeps its name
         state.variant = RunState.read(earlier).variant
-    if resumed:
+    if resumed and not isinstance(run.agents, Exported):  # whose search ends the same however often it is resumed
         legs = RunState.read(earlier).legs or [(0, stored_command(earlier))]
         state.legs = [(start, command) for start, command in legs if start < resumed.steps]
     if resumed and earlier.samefile(folder):
@@ -205,15 +208,21 @@ def _is_latest(checkpoint: "Checkpoint", folder: Path) -> bool:
         return False
 
 
-def _resume(run: RunConfig, path: Path) -> "tuple[Checkpoint, str | None]":
+def _resume(run: RunConfig, path: Path) -> "tuple[Checkpoint | None, str | None]":
     """Return the checkpoint, and the id of the tracked run if this one extends it. A branch would overwrite that record."""
-    from wwwserve.agents.training.algorithms.loop import latest_checkpoint, read_checkpoint
+    from wwwserve.agents.training.algorithms.loop import EXPORT, latest_checkpoint, read_checkpoint
 
     resumed = latest_checkpoint(path) if path.is_dir() else read_checkpoint(path)
     folder = run_folder_of(path)
     is_learner = isinstance(run.agents, Learner | ReserveLearner)
     learns = getattr(run.agents, "steps", 0) > resumed.steps
-    if is_learner and not learns:  # the card would name settings that the weights never met
+    if isinstance(run.agents, Exported):
+        if resumed.states.get(EXPORT, {}).get("policy_sha256") != read_card(run.agents.folder).get("policy_sha256"):
+            warn_once(f"resume: agents.policy={run.agents.policy} is not the network of {folder}; starting from the beginning")
+            return None, None
+        learns = False
+        refuse_changes(folder, asdict(run), (*NOT_LEARNED_FROM, "quote_search", "agents.policy"), "start again without resume")
+    elif is_learner and not learns:  # the card would name settings that the weights never met
         way_out = (
             f"no steps are left to learn with the new ones, so raise agents.steps above {resumed.steps}, or use `wwwserve evaluate`"
         )
@@ -248,7 +257,7 @@ def _open_tracker(run: RunConfig, folder: Path, state: RunState) -> Tracker:
     about = Run(
         name=f"{run.title}_s{run.seed}",
         group=run.env.name,
-        job_type="train" if isinstance(run.agents, Learner | ReserveLearner) else "eval",
+        job_type="train" if isinstance(run.agents, Learner | ReserveLearner | Exported) else "eval",
         tags=(run.env.name, run.agents.name),
         config=asdict(run),
         source=source(),

@@ -11,9 +11,9 @@ from wwwserve.agents.policies.policy import load, load_trained
 from wwwserve.agents.policies.registry import policy_files, suffix_of
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Fixed, Learner, ReserveLearner
-from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe_of
+from wwwserve.agents.training.recipes import ExportedRecipe, PolicyRecipe, ReserveRecipe, ServedRecipe, recipe_of
 from wwwserve.agents.training.reporting.advice import Advice
-from wwwserve.agents.training.reporting.baselines import evaluating_baselines
+from wwwserve.agents.training.reporting.baselines import Evaluate, evaluating_baselines
 from wwwserve.agents.training.reporting.leads import play_rival
 from wwwserve.agents.training.reporting.outputs import play_verdict, publish, report, report_scores, score_quote, store_leads
 from wwwserve.agents.training.reporting.tracker import Tracker
@@ -64,6 +64,8 @@ def learn_export_evaluate(
     start, recipe = Start(run, folder, resumed, command), recipe_of(run)
     if isinstance(recipe, PolicyRecipe):
         return train_policy(recipe, start, tracker)
+    if isinstance(recipe, ExportedRecipe):
+        return prepare_policy(recipe, start, tracker)
     if isinstance(recipe, ReserveRecipe):
         from wwwserve.agents.reserve.run import train_reserve  # loads torch
 
@@ -84,20 +86,44 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     with evaluating_baselines(run) as evaluate:
         trained, quote = learn(recipe, settings, batch, tracker, seed=start.seed, **start.options)
         policy = export_policy(run, trained, quote, tracker, folder=folder, command=start.command)
-        subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
-        evaluation, behaviour = evaluate(subject)
+        return _evaluate_policy(recipe, start, tracker, evaluate, began_cpu_s, policy, trained.steps, trained.wall_s)
 
-    result = Result(run.title, folder, policy, trained.steps, trained.wall_s, subject.name, evaluation, run.scored_metric)
+
+def prepare_policy(recipe: ExportedRecipe, start: Start, tracker: Tracker) -> Result:
+    """Do `train_policy` for levels that another trainer has learned."""
+    from wwwserve.agents.training.exported import prepare_export  # its checkpoints need torch
+
+    began_cpu_s = time.process_time()
+    policy, steps, wall_s = prepare_export(recipe, tracker, start.folder, start.resumed, start.command)
+    with evaluating_baselines(start.run) as evaluate:
+        return _evaluate_policy(recipe, start, tracker, evaluate, began_cpu_s, policy, steps, wall_s)
+
+
+def _evaluate_policy(
+    recipe: ServedRecipe,
+    start: Start,
+    tracker: Tracker,
+    evaluate: Evaluate,
+    began_cpu_s: float,
+    policy: Path,
+    steps: int,
+    wall_s: float,
+) -> Result:
+    """Score an exported policy, complete its card, report, and say how to serve it."""
+    run, folder = start.run, start.folder
+    subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
+    evaluation, behaviour = evaluate(subject)
+    result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
     notes = score_quote(run, subject, result, tracker)
     verdict = play_verdict(run, policy, began_cpu_s)
     scores = report_scores(run, subject, result, tracker, verdict)
     try:
-        advice = recipe.advise(policy, tracker, trained.steps)
+        advice = recipe.advise(policy, tracker, steps)
         if leads := play_rival(run, policy, verdict, advice):
             store_leads(leads, folder)
             scores |= leads.metrics()
     finally:
-        tracker.log(scores, trained.steps)  # in one call: programs read the scores from the last row of metrics.csv
+        tracker.log(scores, steps)  # in one call: programs read the scores from the last row of metrics.csv
     policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
     report(run, subject, result, behaviour, advice, tracker, *notes, verdict=verdict, leads=leads)
     print(recipe.commands(policy, folder, advice))

@@ -56,7 +56,7 @@ def settings(request, tmp_path, monkeypatch, quick_training):
 def test_the_table_has_every_learner_and_preset():
     learners = {f"agents={file.stem}" for file in FOLDER.glob("agents/*.yaml") if {"steps", "defaults"} & read_yaml(file).keys()}
     presets = {f"preset={file.stem}" for file in FOLDER.glob("preset/*.yaml")}
-    assert learners | presets <= set(" ".join(RUNS.values()).split())
+    assert learners | presets <= {*" ".join(RUNS.values()).split(), "agents=exported"}  # which test_exported.py runs
 
 
 def weights(folder):

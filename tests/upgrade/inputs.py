@@ -8,7 +8,7 @@ from tests.upgrade import logs, outputs, tables
 
 REFUSED = {"outcome": "refused"}
 POLICIES_WITHOUT_FILES = ("constant:4-1-4", "undercutter", "cartel", "retaliator", "free_rider")
-TRAINERS = ("constant", "league", "mappo", "maskable_ppo", "ppo", "ppo_reserve", "recurrent_ppo")
+TRAINERS = ("constant", "exported", "league", "mappo", "maskable_ppo", "ppo", "ppo_reserve", "recurrent_ppo")
 """The files of conf/agents that name no policy."""
 FORMER_READERS = {
     "0.11.0": {"read_requests": "format", "read_counts": "values"},

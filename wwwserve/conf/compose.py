@@ -62,7 +62,8 @@ def _select_by_goal(*values: Any, _root_: DictConfig) -> Any:
 
 
 def _learns_quote(values: DictConfig) -> bool:
-    return _is_elastic(values) and _providers_trade(values) and OmegaConf.select(values, "agents.name") in {"ppo", "maskable_ppo"}
+    searches = OmegaConf.select(values, "agents.name") in {"ppo", "maskable_ppo", "exported"}
+    return _is_elastic(values) and _providers_trade(values) and searches
 
 
 def _select_heads(*, _root_: DictConfig) -> list[str] | None:

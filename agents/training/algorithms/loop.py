@@ -31,6 +31,8 @@ Probe = Callable[[], Mapping[str, float]]
 _RECORDER = "input_ranges"
 QUOTE_SEARCH = "quote_search"
 """The entries of a checkpoint's states that belong to no part of the learner."""
+EXPORT = "export"
+"""The state of a run of `agents=exported` in place of a learner's: the checksum of its network."""
 
 
 class LearningError(RuntimeError):

@@ -10,7 +10,7 @@ from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import AS_TRAINED_METRICS, BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.training.config.derived_defaults import defaults_in, derive
 from wwwserve.agents.training.config.run_settings import RunSettings
-from wwwserve.agents.training.config.settings import Learner, MappoLearner, ReserveLearner
+from wwwserve.agents.training.config.settings import Exported, Learner, MappoLearner, ReserveLearner
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
 from wwwserve.agents.training.stored.readings import restore_readers
 from wwwserve.agents.training.stored.resume import resume_path, run_folder_of, with_stored_settings
@@ -22,7 +22,7 @@ from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import lengths
 from wwwserve.envs.selection import Selection
 from wwwserve.games import DISPATCH, ELASTIC, FLEET, game_of
-from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
+from wwwserve.market.observation import SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
@@ -124,11 +124,10 @@ class RunConfig(RunSettings):
         agents = self.agents
         if not isinstance(agents, Learner):
             return
-        version = self.market.observation_version
-        if self.env.front_door:
-            version = FLEET_VERSION if self.env.front_door.target else self.market.without_payment().observation_version
         try:
-            Selection(SIZE_BY_VERSION[version], self.market.markups, agents.heads, agents.fixed_levels, agents.entries)
+            Selection(
+                SIZE_BY_VERSION[self.observation_version], self.market.markups, agents.heads, agents.fixed_levels, agents.entries
+            )
         except ValueError as error:
             raise ValueError(f"agents.{error}") from None
 
@@ -164,10 +163,10 @@ class RunConfig(RunSettings):
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
         """Learn the quote function that goes with trained levels, if the market has quotes."""
-        from wwwserve.agents.training.quote_stage import learn_quote
+        from wwwserve.agents.training.quote_stage import Levels, learn_quote
         from wwwserve.agents.training.reporting.tracking import NoTracker
 
-        return learn_quote(self._policy_recipe, trained, NoTracker(), threads, None, None)[0]
+        return learn_quote(self._policy_recipe, Levels.of(trained, self), NoTracker(), threads, None, None)[0]
 
     @property
     def _policy_recipe(self) -> PolicyRecipe:
@@ -185,7 +184,7 @@ def announce_test_days(run: RunConfig) -> None:
         warn_once(f"{scored} env.recorded.split=train")
     others = *run.mixture, *((run.quote_search and run.quote_search.mixture) or ())
     for env in run.env, *map(scenario, others):
-        if isinstance(run.agents, Learner) and env.recorded and env.recorded.split in {"test", "all"}:
+        if isinstance(run.agents, Learner | Exported) and env.recorded and env.recorded.split in {"test", "all"}:
             warn_once(f"{env.name}: recorded.split={env.recorded.split} trains on test days; set it to null to hold them out")
 
 

@@ -5,10 +5,11 @@ from typing import TYPE_CHECKING, Annotated
 
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, PolicyCard, node_setup
 from wwwserve.agents.policies.training_terms import Training
-from wwwserve.agents.training.config.settings import Agents, DrawnMarkets, FineTuning, Learner, QuoteSearch, Tracking
+from wwwserve.agents.training.config.settings import Agents, DrawnMarkets, Exported, FineTuning, Learner, QuoteSearch, Tracking
 from wwwserve.envs.config_files import Simulation
 from wwwserve.games import Game, game_of
 from wwwserve.market.market_config import MarketConfig, Range
+from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.reserve_model import LEARNED
 
@@ -55,7 +56,15 @@ class RunSettings(Simulation):
     @property
     def trains_provider(self) -> bool:
         """Whether a node that trades can serve the run's policy in such a market. Nodes have no paying users."""
-        return isinstance(self.agents, Learner) and bool(self.market.elastic) and not (self.env.front_door or self.env.buyers)
+        has_policy = isinstance(self.agents, Learner | Exported)
+        return has_policy and bool(self.market.elastic) and not (self.env.front_door or self.env.buyers)
+
+    @property
+    def observation_version(self) -> int:
+        """That of the run's policy."""
+        if self.env.front_door:
+            return FLEET_VERSION if self.env.front_door.target else self.market.without_payment().observation_version
+        return self.market.observation_version
 
     @property
     def served_reserve(self) -> str:
@@ -68,6 +77,8 @@ class RunSettings(Simulation):
     def training_env(self) -> "Scenario":
         """The scenario with the learner's decision interval."""
         asked_s = self.agents.decision_interval_s if isinstance(self.agents, Learner) else None
+        if isinstance(self.agents, Exported):
+            asked_s = self.agents.interval_s
         return self.env if asked_s is None else replace(self.env, decision_interval_s=asked_s)
 
     @property
@@ -84,5 +95,7 @@ class RunSettings(Simulation):
         from wwwserve.agents.policies.policy import load
 
         start = self.agents.warm_start if isinstance(self.agents, Learner) else None
+        if isinstance(self.agents, Exported):
+            start = str(self.agents.folder.resolve())
         start = (self.quote_search and self.quote_search.start) or start
         return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()

@@ -5,6 +5,8 @@ This module has no slow imports, so that errors appear before a learner is loade
 
 import math
 from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
@@ -283,6 +285,40 @@ class QuoteSearch:
 
 
 @dataclass(frozen=True)
+class Exported:
+    """The export of any trainer, which goes through the stages that follow learning."""
+
+    name: Literal["exported"]
+    policy: str | None
+    steps: Annotated[int, Range(1, 10**12, "agent-steps")]
+    decision_interval_s: Annotated[float, Range(0.001, 1e7, "s")] | None
+
+    @property
+    def folder(self) -> Path:
+        from wwwserve.agents.policies.registry import folder_of, suffix_of
+
+        if not self.policy:
+            raise ValueError("agents.policy must name the folder that wwwserve.export has written; add agents.policy=FOLDER")
+        folder = folder_of(self.policy)
+        if folder is None:
+            way_out = "give the path of one, or write one from the trained model by wwwserve.export(model, folder)"
+            raise ValueError(f"agents.policy must be a folder with policy.onnx and card.yaml, got {self.policy}; {way_out}")
+        if suffix := suffix_of(self.policy):
+            way_out = f"leave out {suffix}. To begin with the formula as its quote, set quote_search.start=always_on"
+            raise ValueError(f"agents.policy must be a folder without held levels or a quote, got {self.policy}; {way_out}")
+        return folder
+
+    @cached_property
+    def interval_s(self) -> float | None:
+        """`decision_interval_s`, or else that of the network's training, if its card states one."""
+        from wwwserve.agents.policies.registry import read_card
+
+        config = read_card(self.folder).get("config") or {}
+        parts = vars(self), config.get("agents") or {}, config.get("env") or {}, config
+        return next(filter(None, (part.get("decision_interval_s") for part in parts)), None)
+
+
+@dataclass(frozen=True)
 class Baseline:
     """A policy or scheduler that is evaluated, never trained."""
 
@@ -318,7 +354,9 @@ class LocalTracking:
     name: Literal["tensorboard", "none"]
 
 
-Agents = Annotated[SB3Learner | RecurrentLearner | MappoLearner | ReserveLearner | Baseline | Fixed, Field(discriminator="name")]
+Agents = Annotated[
+    SB3Learner | RecurrentLearner | MappoLearner | ReserveLearner | Exported | Baseline | Fixed, Field(discriminator="name")
+]
 """One file of conf/agents; its `name` says which kind it is."""
 Tracking = Annotated[Wandb | LocalTracking, Field(discriminator="name")]
 """One file of conf/tracking."""

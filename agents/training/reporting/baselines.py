@@ -14,9 +14,11 @@ from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
 
+Evaluate = Callable[[LoadedPolicy], tuple[Evaluation, Behaviour]]
+
 
 @contextmanager
-def evaluating_baselines(run: RunConfig) -> Iterator[Callable[[LoadedPolicy], tuple[Evaluation, Behaviour]]]:
+def evaluating_baselines(run: RunConfig) -> Iterator[Evaluate]:
     """Yield the function that evaluates the run's own policy, and the baselines that have not begun by then."""
     stopped = Event()
 

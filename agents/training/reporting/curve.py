@@ -47,8 +47,10 @@ class LearningCurve:
         span = min(self._steps, DENSE_STEPS) if trained.steps < DENSE_STEPS else self._steps
         spacing = max(self._steps // self._points if self._points else span // POINTS, 1)
         self._due = min((trained.steps // spacing + 1) * spacing, self._steps)
-        welfare = self._welfare(replace(playable(trained.policy, SEED, self._interval_s), quote=self._quote))
-        self._tracker.log({"curve/welfare": welfare, **self._baselines}, trained.steps)
+        self.log(playable(trained.policy, SEED, self._interval_s), trained.steps)
+
+    def log(self, policy: LoadedPolicy, steps: int) -> None:
+        self._tracker.log({"curve/welfare": self._welfare(replace(policy, quote=self._quote)), **self._baselines}, steps)
 
     def _welfare(self, policy: LoadedPolicy) -> float:
         market = make_batch(self._simulation, policy, SEED, range(self._episodes), record=False)

@@ -60,7 +60,9 @@ def command_of(overrides: Sequence[str]) -> str:
 
 
 def default_command(settings: Mapping[str, Any]) -> str:
-    return f"wwwserve train env={settings['env']['name']} agents={settings['agents']['name']} seed={settings['seed']}{SEE_CONFIG}"
+    agents = settings["agents"]
+    policy = f" {shlex.quote('agents.policy=' + agents['policy'])}" if agents.get("policy") else ""
+    return f"wwwserve train env={settings['env']['name']} agents={agents['name']}{policy} seed={settings['seed']}{SEE_CONFIG}"
 
 
 def stored_command(folder: Path) -> str:
