@@ -6,7 +6,9 @@ import pickle
 import numpy as np
 import pytest
 
+import wwwserve
 from wwwserve import market_v4
+from wwwserve.agents.policies.registry import read_card
 
 supersuit = pytest.importorskip("supersuit", reason="needs `pip install supersuit`, and a C compiler for that")
 
@@ -108,3 +110,14 @@ def test_a_reset_keeps_a_generator_that_the_user_has_set():
     env.np_random = own = np.random.RandomState(0)
     env.reset(seed=5)
     assert env.np_random is own and own.random() == np.random.RandomState(0).random()
+
+
+@pytest.mark.e2e
+def test_a_model_that_learns_in_concatenated_markets_is_exported_with_their_interval(tmp_path):
+    from stable_baselines3 import PPO
+
+    markets = supersuit.pettingzoo_env_to_vec_env_v1(market_v4.parallel_env(decision_interval_s=30))
+    markets = supersuit.concat_vec_envs_v1(markets, 2, base_class="stable_baselines3")
+    markets.venv.reset(seed=0)
+    folder = wwwserve.export(PPO("MlpPolicy", markets, n_steps=2, batch_size=48, n_epochs=1).learn(1), tmp_path / "policy")
+    assert read_card(folder)["action"]["interval_s"] == 30
