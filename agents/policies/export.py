@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import onnx
@@ -275,7 +275,7 @@ def export(
         if q_values or any(argument is not None for argument in arguments):
             rule = "all arguments but policy and folder need a torch module or a model"
             raise PolicyError(f"{target.name}: {rule}, got {type(policy).__name__}; leave them out to copy a trained policy")
-        return _copy_trained(policy, target)
+        return _copy_trained(cast(PolicyLike, policy), target)
     terms = _training_terms(policy if isinstance(policy, BaseAlgorithm) else trained)
     if decision_interval_s is None:
         decision_interval_s = terms.get("decision_interval_s", DEFAULT_INTERVAL_S)

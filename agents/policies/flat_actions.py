@@ -37,7 +37,7 @@ class FlatActions:
             scores = scores - np.log(-np.log(np.random.Generator(bits).random(scores.shape)))  # Gumbel noise
         levels = self._levels[self._masked(scores, allowed).argmax(axis=1)]
         is_allowed = np.take_along_axis(allowed, levels[..., None], axis=2)[..., 0]
-        return np.where(is_allowed, levels, allowed.argmax(axis=2)).astype(np.int64)
+        return np.asarray(np.where(is_allowed, levels, allowed.argmax(axis=2)), np.int64)
 
     def commit_logits(self, scores: np.ndarray, mask: np.ndarray) -> np.ndarray:
         """Return logits of three heads, in which a level of commit has its marginal logit, or its best Q-value."""

@@ -1,8 +1,14 @@
 """Networks over flat actions, with logits or Q-values: their export, and how the export chooses."""
 
+import json
 import pickle
+import re
+import subprocess
+import sys
+import time
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import numpy as np
 import pytest
@@ -15,7 +21,10 @@ from stable_baselines3.common.vec_env import VecEnvWrapper, VecNormalize
 from stable_baselines3.dqn.policies import DQNPolicy
 
 import wwwserve
+from tests.serve import serve
+from tests.upgrade import revisions
 from wwwserve import market_v4
+from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.policies.export import export
 from wwwserve.agents.policies.export_check import real_observations
 from wwwserve.agents.policies.export_layers import linear_layers
@@ -228,3 +237,42 @@ def test_a_damaged_card_is_refused(greedy: Path, tmp_path: Path, changes: dict[s
     (folder / "card.yaml").write_text(yaml.safe_dump(card))
     with pytest.raises(PolicyError, match=message):
         OnnxPolicy(folder)
+
+
+@pytest.mark.e2e
+def test_it_hands_over_when_evaluated_as_trained(joint: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    folder = export(str(joint), tmp_path / "narrow")
+    card = yaml.safe_load((folder / "card.yaml").read_text())
+    card["observation"]["ranges"] = {name: [0.999, 1.0] for name in card["observation"]["names"]}
+    (folder / "card.yaml").write_text(yaml.safe_dump(card))
+    assert evaluate.main([f"policies=[{folder}]", "seeds=2", "env.limits.as_trained=true", f"output={tmp_path / 'scores'}"]) == 0
+    assert re.search(r"narrow handed over [1-9]", capsys.readouterr().out)
+
+
+@pytest.mark.e2e
+def test_a_node_serves_it_without_torch_and_its_log_replays(joint: Path, tmp_path: Path) -> None:
+    node = (
+        sys.executable,
+        "-c",
+        "import runpy, sys; sys.modules['torch'] = None; runpy.run_module('live_bridge', run_name='__main__')",
+    )
+    words = "--engine=fake", f"--policy={joint}", f"--data-dir={tmp_path}", "market=open", "decision_interval_s=0.2"
+    with serve(*node, "serve", *words) as url:
+        while not json.load(urlopen(f"{url}/status"))["actions"]:
+            time.sleep(0.05)
+    assert '"PolicyQueried"' in (tmp_path / "event_log.jsonl").read_text()
+    subprocess.run([*node, "replay", tmp_path / "event_log.jsonl", f"--policy={joint}"], check=True)
+
+
+@pytest.mark.e2e
+def test_a_node_of_0_14_0_refuses_it_with_a_message(joint: Path, tmp_path: Path) -> None:
+    try:
+        source = revisions.export("0.14.0", tmp_path / "released")
+    except revisions.UnknownRevisionError as error:
+        pytest.skip(str(error))
+    words = "serve", "--engine=fake", f"--policy={joint}", f"--data-dir={tmp_path / 'node'}", "--listen=127.0.0.1:0", "market=open"
+    command = [sys.executable, "-m", "live_bridge", *words]
+    done = subprocess.run(
+        command, cwd=source, env=revisions.environment(source), capture_output=True, text=True, timeout=120, check=False
+    )
+    assert done.returncode and "format is 2, this build needs 1;" in done.stderr and "Traceback" not in done.stderr
