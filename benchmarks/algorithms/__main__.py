@@ -16,7 +16,7 @@ PYTHONS = {"benchmarl": ROOT / ".venv-torchrl/bin/python", "rllib": ROOT / ".ven
 ENVIRONMENT = {
     "PYTHONPATH": str(ROOT),
     "OMP_NUM_THREADS": "1",
-    "RAY_ENABLE_AUTO_CONNECT": "0",  # RLlib learns in one process, and needs no cluster
+    "RAY_ENABLE_AUTO_CONNECT": "0",  # RLlib learns in one process, and must start no cluster
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on any system, Ray then uses the loopback address
     "RAY_USAGE_STATS_ENABLED": "0",
 }

@@ -38,6 +38,8 @@ class Job:
         if self.algorithm != RULES:
             algorithm = task.algorithms[self.algorithm]
             inputs |= {"team_share": task.team_share, "heads": algorithm.heads, "settings": algorithm.settings}
+            if self.part == SEARCH:
+                inputs["rates"] = algorithm.searched_rates
         if self.part.isdecimal():
             search = Job(self.task, self.algorithm, SEARCH)
             if not search.is_done(budget, results):

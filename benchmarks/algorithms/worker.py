@@ -73,7 +73,7 @@ def measure(job: Job, budget: Budget, inputs: dict[str, Any], folder: Path) -> d
         }
     algorithm, policy = task.algorithms[job.algorithm], folder.resolve() / "policy"
     if job.part == SEARCH:
-        trainings = [Training(task, algorithm, rate, budget.search_steps, SEARCH_SEED) for rate in budget.rates]
+        trainings = [Training(task, algorithm, rate, budget.search_steps, SEARCH_SEED) for rate in algorithm.searched_rates]
         trials = [{"rate": one.rate, **train(one, policy, (1.0,), budget.search_episodes)} for one in trainings]
         return {"rate": max(trials, key=lambda trial: trial["validation"][-1])["rate"], "trials": trials}
     training = Training(task, algorithm, inputs["rate"], budget.steps, int(job.part))

@@ -3,6 +3,8 @@
 import tempfile
 from pathlib import Path
 
+import torch
+
 import wwwserve
 from benchmarks.algorithms.design import OnUpdate, Training
 from wwwserve.agents.training.algorithms.learners import learner_of
@@ -13,7 +15,8 @@ from wwwserve.agents.training.reporting.tracking import NoTracker
 
 def train(training: Training, on_update: OnUpdate) -> None:
     def report(trained: Trained) -> None:
-        on_update(trained.steps, trained.policy)
+        with torch.no_grad():  # keeps the hooks of the whitening out of an export
+            on_update(trained.steps, trained.policy)
 
     agents = {"steps": training.steps, "learning_rate": training.rate, **training.algorithm.settings}
     market = wwwserve.MARKETS[training.task.version]["market"]
