@@ -34,6 +34,7 @@ PROGRAMS = {
     "wwwserve.agents.evaluation.drift_check": {"envs"},
     "wwwserve.agents.fingerprint": {"envs"},
     "wwwserve.agents.policies.autoscalers": {"envs"},  # for the type checker only
+    "wwwserve.agents.policies.export": {"envs"},
     "wwwserve.agents.policies.export_check": {"envs"},
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},

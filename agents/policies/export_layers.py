@@ -38,4 +38,8 @@ def linear_layers(folder: Path) -> list[tuple[np.ndarray, np.ndarray]]:
     shapes = [weight.shape[::-1] for weight, _ in layers]
     if not shapes or any(before[-1] != after[0] for before, after in pairwise(shapes)):
         raise PolicyError(f"agents.warm_start: {WARM_START_RULE}, and {policy.name} has the layers {shapes}; choose another policy")
+    placement, offset = layers[-1]
+    if policy.card["action"].get("fixed_levels") and len(layers) > 1 and np.isin(placement, (0, 1)).all() and not offset.any():
+        weight, bias = layers[-2]  # the last layer only places the logits of some heads among those of all
+        layers[-2:] = [(placement @ weight, placement @ bias)]
     return layers

@@ -39,6 +39,14 @@ def test_an_actor_starts_as_the_policy_on_disk(tmp_path: Path) -> None:
     assert all(torch.equal(value, actor.state_dict()[name]) for name, value in expert.state_dict().items())
 
 
+def test_an_actor_starts_as_another_trainers_network_of_one_head(tmp_path: Path) -> None:
+    expert = torch.nn.Sequential(torch.nn.Linear(73, 8), torch.nn.Tanh(), torch.nn.Linear(8, 5))
+    folder = export(expert, tmp_path / "expert", heads=["commit"])
+    actor = Actor((8,))
+    put_start(replace(MAPPO, warm_start=str(folder), hidden=(8,)), actor.hidden, actor.heads)
+    assert torch.equal(actor.heads.weight[10:], expert[2].weight)
+
+
 @pytest.mark.long
 def test_ppo_starts_from_a_policy_of_mappo_and_mappo_from_one_of_ppo(tmp_path: Path, start: tuple[Actor, str]) -> None:
     expert, folder = start
