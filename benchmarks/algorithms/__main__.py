@@ -39,6 +39,7 @@ def run(job: Job, path: Path, folder: Path, *, quick: bool) -> bool:
         return False
     command = [str(python), "-m", "benchmarks.algorithms.worker", job.name, str(path), str(folder), *(["quick"] if quick else [])]
     log = folder / job.name / "log.txt"
+    log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("wb") as output:
         status = subprocess.run(command, env=os.environ | ENVIRONMENT, stdout=output, stderr=output, check=False).returncode
     print(f"{job.name}: failed; see {log}" if status else f"done: {job.name}", file=sys.stderr)
