@@ -59,8 +59,6 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         self.group_map = {GROUP: view.possible_agents}
         self.selection = view.selection
         self.action_space = view.action_space(view.possible_agents[0])  # of one provider; it carries what `export` needs
-        if view.selection:
-            vars(self.action_space)["selection"] = view.selection
         self._selected = view.selection or Selection(batch.observation_size, terms.markups)
         self._is_flat = not self.action_space.shape
         self._is_strict = arguments.get("invalid_action") == "raise"
