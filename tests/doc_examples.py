@@ -47,6 +47,11 @@ EXAMPLES = examples()
 LONG = [example for example in EXAMPLES if example.note[0] in ("not run", "slow")]
 
 
+def shortened(example: Example) -> Example:
+    """A tutorial's program that trains for one update."""
+    return example._replace(text=re.sub(r"^(STEPS, RATE = )[\d_]+", r"\g<1>6_144", example.text, flags=re.MULTILINE))
+
+
 def environment() -> dict[str, str]:
     """What an example finds: our python first, the repository's packages, no account of a tracker."""
     clean = {name: value for name, value in os.environ.items() if not name.startswith("WANDB_")}

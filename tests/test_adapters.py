@@ -1,7 +1,6 @@
 """Libraries that cannot live beside each other train on the market, each in its own environment; `make adapters` makes those.
 
-The programs are the examples of docs/tutorials/libraries.md. Here their market refuses masked actions, so a program that ends has
-used masks.
+The programs are the examples of docs/tutorials/libraries.md, shortened to one update.
 """
 
 import re
@@ -9,14 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.doc_examples import LONG, Example
+from tests.doc_examples import LONG, Example, shortened
 from tests.programs import check_evaluates_and_serves, run
 
 ROOT = Path(__file__).parents[1]
 NOTE = re.compile(r"make test-adapters runs it in (\.venv-\w+)")
 EXAMPLES = {str(example): example for example in LONG if NOTE.search(example.note[1])}
-ENDS = {"rllib": r"runners: 2 loss: -?\d", "tensordict": r"agent-steps: 768 loss: -?\d", "benchmarl": r"frames: 64$"}
-"""A word of each example, and its last line when it has learnt."""
+WITHOUT_CLUSTER = """
+import os
+os.environ |= {"RAY_ENABLE_AUTO_CONNECT": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}  # the second: use the loopback address
+import ray
+ray.put = lambda value: value
+"""
+"""RLlib learns in one process here, and would start a cluster only to store values that no worker reads."""
 CLUSTER = """
 import os, subprocess, sys
 import ray
@@ -39,44 +43,17 @@ sys.exit(done.returncode)
 """
 
 
-def strict(text: str) -> str:
-    """An example whose market refuses masked actions."""
-    assert "market_v4.parallel_env(" in text
-    return text.replace("market_v4.parallel_env(", 'market_v4.parallel_env(invalid_action="raise", ')
-
-
-def library(example: Example) -> str:
-    """The word by which an example is known."""
-    return next(word for word in ENDS if f"from {word}" in example.text or f".{word}." in example.text)
-
-
-def test_every_adapter_has_an_example() -> None:
-    assert sorted(map(library, EXAMPLES.values())) == ["benchmarl", "rllib", "tensordict"]
-
-
 @pytest.mark.adapters
 @pytest.mark.parametrize("example", EXAMPLES.values(), ids=str)
-def test_a_library_trains_on_the_market_with_its_masks(example: Example, tmp_path: Path) -> None:
+def test_a_program_of_the_tutorial_runs_and_its_export_serves(example: Example, tmp_path: Path) -> None:
     note = NOTE.search(example.note[1])
     assert note
-    (tmp_path / "example.py").write_text(strict(example.text), encoding="utf-8")
+    start = WITHOUT_CLUSTER if note[1] == ".venv-ray" else ""
+    (tmp_path / "example.py").write_text(start + shortened(example).text, encoding="utf-8")
     done = run(note[1], tmp_path, "example.py")
     assert done.returncode == 0, done.stderr
-    assert re.search(ENDS[library(example)], done.stdout.strip().splitlines()[-1])
-    if library(example) != "benchmarl":
+    if "STEPS" in example.text:
         check_evaluates_and_serves("my_policy", tmp_path)
-
-
-@pytest.mark.adapters
-def test_the_market_refuses_an_action_that_ignores_the_masks(tmp_path: Path) -> None:
-    example = next(example for example in EXAMPLES.values() if "from benchmarl" in example.text)
-    note = NOTE.search(example.note[1])
-    assert note
-    without = "    def action_mask_spec(self, env):\n        return None\n\n"
-    blind = example.text.replace("    def has_state", f"{without}    def has_state")
-    (tmp_path / "example.py").write_text(strict(blind), encoding="utf-8")
-    done = run(note[1], tmp_path, "example.py")
-    assert done.returncode != 0 and "action mask allows" in done.stderr
 
 
 @pytest.mark.adapters

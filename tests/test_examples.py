@@ -11,7 +11,7 @@ import pytest
 from PIL import Image
 
 from examples import cleanrl_ppo
-from tests.doc_examples import LONG, play
+from tests.doc_examples import LONG, play, shortened
 from tests.programs import EXAMPLES, check_evaluates_and_serves, check_q_learning
 from wwwserve.agents.evaluation import evaluate
 
@@ -29,9 +29,8 @@ def test_the_first_episode_prints_what_the_readme_shows_without_compiling_or_war
 @pytest.mark.e2e
 @pytest.mark.usefixtures("without_figures")
 def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
-    pytest.importorskip("supersuit", reason="needs `pip install supersuit`, and a C compiler for that")
-    [tutorial] = [example for example in LONG if "import supersuit" in example.text]
-    done = play(tutorial._replace(text=re.sub(r"learn\([\d_]+\)", "learn(1)", tutorial.text)), tmp_path)
+    [tutorial] = [example for example in LONG if example.page.endswith("algorithm.md") and "STEPS" in example.text]
+    done = play(shortened(tutorial), tmp_path)
     assert done.returncode == 0, done.stderr
     check_evaluates_and_serves("my_policy", tmp_path)
 
