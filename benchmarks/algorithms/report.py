@@ -30,7 +30,7 @@ def _rules(results: Found, task: str) -> Found:
 
 def _leads(results: Found, task: str, runs: list[Found], key: str) -> Array:
     """Over the task's rule, (seeds, episodes)."""
-    return np.array([run[key] for run in runs]) - np.array(_rules(results, task)[TASKS[task].rule][key])
+    return np.asarray(np.subtract([run[key] for run in runs], _rules(results, task)[TASKS[task].rule][key]))
 
 
 def table(task: str, results: Found) -> str:
