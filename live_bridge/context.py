@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from live_bridge.config import NodeSettings
+from live_bridge.execution.tracer import NO_TRACER, Tracer
 from live_bridge.identity import Identity
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.status import History, NodeStatus
@@ -28,3 +29,4 @@ class NodeContext:
     history: History
     status: NodeStatus
     spawn: Callable[[Awaitable[object]], None]  # starts a background task whose errors are logged and counted
+    tracer: Tracer = NO_TRACER

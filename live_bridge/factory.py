@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from live_bridge.api.auth import ApiKeys
-from live_bridge.api.completions import CompletionsHandler
+from live_bridge.clock import Clock
 from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_terms
-from live_bridge.engine.client import EngineClient
 from live_bridge.engine.fleet import start_fake_engine as start_fake_engine  # noqa: PLC0414 - programs import these from here
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.monitor import engine_key as engine_key  # noqa: PLC0414
 from live_bridge.engine.monitor import monitor_of as monitor_of  # noqa: PLC0414
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import SettingsError, UnreachableError, UserError
+from live_bridge.execution.tracer import NO_TRACER, Tracer
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import ConnectFailed, Limits
@@ -32,7 +32,6 @@ from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.local import Ledger, open_ledger, start_ledger
 from live_bridge.ledger.store import StoreError
 from live_bridge.observability import json_logs
-from live_bridge.peers.delegation_client import DelegationClient
 from wwwserve.packages import install_command
 
 KB, MB = 1024, 1 << 20
@@ -53,12 +52,6 @@ class LedgerHandle(NamedTuple):
     ledger: Ledger
     url: str  # URL for other nodes; empty for an embedded ledger
     routes: LedgerApi | None  # the ledger, when it is embedded in this node
-
-
-class RequestClasses(NamedTuple):
-    completions: type[CompletionsHandler]
-    engine_client: type[EngineClient]
-    delegation_client: type[DelegationClient]
 
 
 def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
@@ -85,8 +78,8 @@ def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
         raise UserError(f"data_dir: {data_dir}: is from an earlier version, whose files have other names: {' && '.join(former)}")
 
 
-def request_classes(node_id: str) -> RequestClasses:
-    """Return the classes that handle requests; if the environment asks for traces, those that write them."""
+def tracer_for(node_id: str, clock: Clock) -> Tracer:
+    """Return a tracer that writes spans only if the environment asks for them."""
     is_off = os.environ.get("OTEL_TRACES_EXPORTER") == "none" or os.environ.get("OTEL_SDK_DISABLED", "").lower() == "true"
     if any(os.environ.get(name) for name in TRACING) and not is_off:
         try:
@@ -95,8 +88,8 @@ def request_classes(node_id: str) -> RequestClasses:
             LOG.warning("no traces: a package is missing; %s", install_command(str(error.name)), extra={"reason": str(error)})
         else:
             tracing.start(node_id)
-            return RequestClasses(tracing.TracedCompletionsHandler, tracing.TracedEngineClient, tracing.TracedDelegationClient)
-    return RequestClasses(CompletionsHandler, EngineClient, DelegationClient)
+            return tracing.SpanTracer(clock)
+    return NO_TRACER
 
 
 def limits_of(settings: NodeSettings) -> Limits:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeys, ApiKeysError
+from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
@@ -26,6 +27,7 @@ from live_bridge.deployment.loading import Deployment, load_deployment
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
+from live_bridge.engine.client import EngineClient
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.limits import make_or_buy_report, scheduler_config
 from live_bridge.engine.periodic import PeriodicTasks, Round, cancel_all, every, start_rounds
@@ -40,6 +42,7 @@ from live_bridge.observability.json_logs import LEVELS, redact
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.status import History, NodeStatus
 from live_bridge.peers.client import AddressPolicy, PeerClient
+from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
@@ -134,7 +137,6 @@ class Node:
         self.name = settings.name or self.identity.id[:8]
         self.api_keys = factory.api_keys(settings)
         self.address_policy = AddressPolicy(settings.peers.allowed_networks, MOST_NAMES, LOOK_UP_S)
-        self._classes = factory.request_classes(self.identity.id)
         has_tls = settings.tls.cert_file or settings.tls.ca_file  # otherwise the system's CAs load on first use, which takes 0.1 s
         server_tls, client_tls = factory.certificates(settings) if has_tls else (None, None)
         async with self._cleanup:
@@ -244,6 +246,7 @@ class Node:
             history=self.history,
             status=self.node_status,
             spawn=self.spawn,
+            tracer=factory.tracer_for(self.identity.id, self.clock),
         )
 
     async def _connect_engines(self, node: NodeContext) -> None:
@@ -255,8 +258,14 @@ class Node:
         await self.fleet.open()
         self.engine_url = self.engines.first.root
         timeouts = engine.connect_timeout_s, engine.first_byte_timeout_s, engine.idle_timeout_s
-        self.engine_client = self._classes.engine_client(
-            self.client, self.engines, [], *timeouts, has_priorities=engine.priority_scheduling, stream_usage=engine.stream_usage
+        self.engine_client = EngineClient(
+            self.client,
+            self.engines,
+            [],
+            *timeouts,
+            has_priorities=engine.priority_scheduling,
+            stream_usage=engine.stream_usage,
+            tracer=node.tracer,
         )
         self.models = ModelCatalog(node, self.engine_client)
         self.models.load(self._data_dir)
@@ -280,14 +289,14 @@ class Node:
         audits = ModelAudits(node, self.engine_client, self.models) if self.settings.audits.share else None
         self._books = Books.detached()
         self._cleanup.callback(self._books.close)
-        self.delegation_client = self._classes.delegation_client(
+        self.delegation_client = DelegationClient(
             node, self._peer_client, self.connector.future_wallet, audits, self._books, self.engine_client
         )
         self._cleanup.callback(self.delegation_client.tokenizers.close)
         self._accountant = Accountant(node, self.fleet, self.delegation_client.buyer)
         self._cleanup.push_async_callback(self._accountant.save)
         self.node_status.show_trade(self._accountant.report)
-        self.completions = self._classes.completions(node, self.engine_client, self.delegation_client, self.models)
+        self.completions = CompletionsHandler(node, self.engine_client, self.delegation_client, self.models)
         self.completions.sizer.load(self._data_dir, self.identity)
         self._cleanup.push_async_callback(self.completions.sizer.save)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
@@ -483,6 +492,7 @@ class Node:
     async def _drain(self, server: HttpServer) -> None:
         """Accept no more requests, announce the shutdown, and let running requests finish."""
         self.node_status.draining = True
+        server.draining = True  # a balancer moves only new connections to another node
         until = time.monotonic() + self.settings.limits.shutdown_grace_s
         self.history.event("shutting down: new requests are rejected, running ones finish")
         LOG.info("leaving", extra={"jobs": len(self.runner.jobs), "shutdown_grace_s": self.settings.limits.shutdown_grace_s})

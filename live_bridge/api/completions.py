@@ -19,7 +19,6 @@ from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome, has_cost_no_work, is_own_fault
-from live_bridge.execution.record import RequestRecord
 from live_bridge.execution.request import (
     ALL_USAGE,
     MOST_TOKENS,
@@ -77,6 +76,8 @@ class CompletionsHandler:
         self, node: NodeContext, engine_client: EngineClient, delegation_client: DelegationClient, models: ModelCatalog
     ) -> None:
         self._runner = node.runner
+        self._tracer = node.tracer
+        self.node_id = node.runner.me
         self._metrics = node.metrics
         self._status = node.status
         self._policy_runner = node.policy_runner
@@ -237,7 +238,8 @@ class CompletionsHandler:
     # -- execution
 
     def begin(self, job: InFlightRequest) -> None:
-        """Called before the first attempt at an admitted request, whose span starts here; see observability/tracing.py."""
+        """Called before the first attempt at an admitted request, whose span starts here."""
+        self._tracer.begin(job)
 
     async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response, client: str) -> str:
         """Make attempts until the request has ended; return the outcome. `client` is the pseudonym of its API key."""
@@ -360,8 +362,8 @@ class CompletionsHandler:
             if job.is_executing:
                 event.done_tokens = self.sizer.tokens_so_far(job)
 
-    def _end(self, outcome: RequestOutcome) -> RequestRecord:
-        """Report a request that has ended, in whatever way; return its entry in /requests."""
+    def _end(self, outcome: RequestOutcome) -> None:
+        """Report a request that has ended, in whatever way."""
         record = self._status.requests.close(outcome)
         if outcome.unscheduled and outcome.request.path in TOKENIZING:
             self._metrics.request_without_objective(outcome.result)
@@ -375,7 +377,7 @@ class CompletionsHandler:
                     LOG.info("the execution has failed", extra=details | {"reason": attempt.reason})
             level = logging.INFO if outcome.result == "failed" and not any(one.reason for one in attempts) else logging.DEBUG
             LOG.log(level, "the request has ended", extra=details | {"status": outcome.response.status})
-        return record
+        self._tracer.end(outcome, record, self._status.requests.report)
 
     def _count(self, outcome: RequestOutcome) -> None:
         job, result, latency_s, tier = outcome.job, outcome.result, outcome.latency_s, outcome.tier

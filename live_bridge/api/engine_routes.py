@@ -5,13 +5,15 @@ import sys
 from functools import partial
 
 from live_bridge.api.auth import ApiKey
+from live_bridge.api.client_writer import ClientWriter
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.engine.answers import record_error
+from live_bridge.engine.answers import read_answer, record_error
 from live_bridge.engine.attempt_loop import AttemptLoop
-from live_bridge.engine.client import EngineClient
+from live_bridge.execution.aborts import AnswerAborted, has_aborted_choice
 from live_bridge.execution.attempt import SUCCESS, Attempt, Failure
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
+    ALL_USAGE,
     GENERATING,
     READING,
     RESPONSES,
@@ -84,7 +86,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     try:
         is_at_fault = client.is_at_fault if request.path in (*GENERATING, *READING) else None
         await AttemptLoop(
-            job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response), is_at_fault
+            job, client.engines, handler.failover.budget, partial(_attempt, handler, job, sent, response), is_at_fault
         ).run()
         error = best_error(job.attempts) if job.attempt.failure else None
         if bucket:
@@ -107,8 +109,9 @@ def _send_error(job: InFlightRequest, response: Response, error: Attempt) -> Non
     response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
 
 
-async def _attempt(client: EngineClient, job: InFlightRequest, request: Request, response: Response) -> Attempt:
-    """As `EngineClient.attempt`, for a response that is forwarded unread."""
+async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: Request, response: Response) -> Attempt:
+    """As `EngineClient.attempt`, for a request that is forwarded unchanged."""
+    client, runs_model = handler.engine_client, job.path in (*GENERATING, *READING)
     engine = client.engines.engine_of(job)
     attempt = job.begin_attempt(engine.index)
     try:
@@ -117,6 +120,9 @@ async def _attempt(client: EngineClient, job: InFlightRequest, request: Request,
             job.engines_id = header_of(headers, b"x-request-id")
             if status >= 400:
                 record_error(job, engine, status, (status, headers, await reply.body(sys.maxsize)))
+            elif is_streamed(headers) and runs_model:
+                sink = ClientWriter(response, job, handler.node_id, handler.now)
+                await read_answer(reply, job, sink, handler.now, ALL_USAGE, engine)
             elif is_streamed(headers):
                 attempt.is_answered = True
                 response.start(status, headers)
@@ -125,6 +131,8 @@ async def _attempt(client: EngineClient, job: InFlightRequest, request: Request,
                 response.end()
             else:
                 body = await reply.body(sys.maxsize)
+                if runs_model and has_aborted_choice(job.path, body):
+                    raise AnswerAborted
                 attempt.prompt_tokens, attempt.tokens = token_counts(body)
                 response.send(status, headers, body)
     except HttpError as error:

@@ -4,7 +4,7 @@ import re
 import sys
 
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.execution.answer_events import ERROR_BYTES, AnswerError, error_in
+from live_bridge.execution.answer_events import ERROR_BYTES, AnswerError, check_whole
 from live_bridge.execution.attempt import SUCCESS, Failure, WholeResponse, failure_of
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RESPONSES, passed_out
@@ -13,6 +13,7 @@ from live_bridge.execution.writers import Now, ResponseWriter, StreamWriter, as_
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.types import ConnectionBroken, HttpError
 
+_WITH_CHOICES = "/v1/chat/completions", "/v1/completions"
 _LOST_MODEL = re.compile(rb"model.{0,250}(?:not exist|not.found|not loaded)|(?:no such|unknown) model", re.IGNORECASE)
 _BUSY_TEXT = re.compile(rb"try again later or on a different instance|ChatCompletionStreamResponse.{0,500}'code': 503")
 """vLLM's 503 for --max-num-queued-reqs and --max-num-queued-tokens. A stream of /v1/messages only quotes its end."""
@@ -24,18 +25,24 @@ async def read_answer(
     """For `usage`, see AnswerEvents."""
     attempt = job.attempt
     status, headers = reply.status, passed_out(reply.headers)
-    stream = StreamWriter(sink, job, now, status, headers, usage) if status < 400 and is_streamed(reply.headers) else None
+    is_vllm = engine is not None and engine.acts_as_vllm
+    stream = None
+    if status < 400 and is_streamed(reply.headers):
+        stream = StreamWriter(sink, job, now, status, headers, usage, is_vllm=is_vllm)
     try:
         if stream:
             reply.shortcut = stream.write_now
             async for chunk in reply:
                 await stream.write(chunk)
             await stream.end()
+            if engine and job.path in _WITH_CHOICES:
+                engine.omits_finish_reasons = not attempt.ended_choices
         else:
             body = await reply.body(sys.maxsize)  # the own engine is trusted, and embeddings are large
             if status >= 400:
                 record_error(job, engine, status, (status, headers, body))
                 return
+            check_whole(job.path, body, is_vllm=is_vllm)
             await _send_whole(job, sink, now, (status, headers, body))
         attempt.outcome = SUCCESS
     except AnswerError as error:
@@ -51,8 +58,6 @@ async def read_answer(
 
 async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, response: WholeResponse) -> None:
     attempt, body = job.attempt, response[2]
-    if error := error_in(body):
-        raise error
     attempt.first_s = now()
     attempt.prompt_tokens, attempt.tokens = token_counts(body)
     if not attempt.tokens and job.size:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
-from live_bridge.execution.attempt import Attempt, Executor, Failure
+from live_bridge.execution.attempt import Attempt, Executor, Failure, is_proxy_error
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import has_remote_media, uses_optional_feature
 from live_bridge.execution.retry import Action, Candidates, RequestTraits, RetryBudget, Step, next_step
@@ -34,12 +34,22 @@ class AttemptLoop:
         """Continue until the last of `job.attempts` is final, or no executor takes the request."""
         self.budget.earn()
         while (attempt := await self.attempt()) and attempt.failure and self.can_continue():
+            await self._look_behind_proxy(attempt)
             step, candidates = await self._decide()
             if step.uses_budget:
                 self.budget.spend()
             if step.action is Action.FINISH or not self.apply(step, candidates):
                 await self._judge_final_error(attempt)
                 return
+
+    async def _look_behind_proxy(self, attempt: Attempt) -> None:
+        """A proxy also answers so if it limits the rate, or if this very request has crashed the engine."""
+        if isinstance(attempt.executor, int) and attempt.response and is_proxy_error(attempt.response[0], attempt.response[2]):
+            engine = self.pool.monitors[attempt.executor]
+            await engine.poll()
+            if engine.is_absent:
+                attempt.fail(Failure.ERROR, f"engine: {engine.error}")
+                attempt.is_alive = False
 
     async def _judge_final_error(self, attempt: Attempt) -> None:
         """Find out whether the request is to blame for an own engine's 500, since that is no miss."""

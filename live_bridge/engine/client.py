@@ -29,6 +29,7 @@ from live_bridge.execution.request import (
     with_fields,
 )
 from live_bridge.execution.retry import RetryBudget, repeats
+from live_bridge.execution.tracer import NO_TRACER, Tracer
 from live_bridge.execution.writers import Now, ResponseWriter, deliver_refusal
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.server import error_body
@@ -97,6 +98,7 @@ class EngineClient:
         *,
         has_priorities: bool = False,
         stream_usage: str = "final",
+        tracer: Tracer = NO_TRACER,
     ) -> None:
         """Take the engines and the headers of requests to those that have none of their own (an API key).
 
@@ -111,6 +113,7 @@ class EngineClient:
         self._idle_timeout_s = idle_timeout_s
         self._has_priorities = has_priorities
         self._stream_usage = stream_usage
+        self._tracer = tracer
         self._next_canary_s: dict[int, float] = {}  # by engine
         self._next_similar_s: dict[int, float] = {}
         self._canary_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -290,6 +293,10 @@ class EngineClient:
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         """Execute a request once on `job.engine`. `sink` gets no error that comes before the first output."""
+        with self._tracer.execution(job, sink, at_peer=False) as writer:
+            return await self._attempt(job, writer, now)
+
+    async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         engine = self._engines.engine_of(job)
         attempt = job.begin_attempt(engine.index)
         execution = engine.executions[job] = Execution()

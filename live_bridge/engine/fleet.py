@@ -135,7 +135,7 @@ class EngineManager:
         monitor.index, monitor.settings = index, settings
         self.pool.add(monitor)
         if index:
-            self._runner.dispatch(on.EngineAdded(index, asdict(engine_profile(settings.engine))))
+            self._runner.dispatch(on.EngineAdded(index, asdict(engine_profile(settings.engine)), shares_market=True))
             self._told.pop(index, None)
         engine = EngineController(self._runner, monitor, EngineDriver(settings, self._client, monitor), self._bill, self._tell)
         engine.on_serving = self._serving

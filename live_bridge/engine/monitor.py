@@ -20,7 +20,7 @@ from live_bridge.engine.progress import StreamProgress
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Measured
 from live_bridge.errors import UserError
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, is_proxy_error
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import EMBEDDINGS, READING, ROUTES, TOKENIZING
 from live_bridge.http.client import HttpClient
@@ -135,6 +135,8 @@ class EngineMonitor:
         self.hit_share = 0.0
         """Share of its latest prompts' tokens that were cached."""
         self._reports_hits = False  # its `usage` has shown one, so a 0 there is no placeholder
+        self.omits_finish_reasons = False
+        """Whether its latest complete stream had none."""
         self.on_request: Callable[[], None] = lambda: None
         self.faults: list[EngineFault] = []
         self.progress = StreamProgress()
@@ -175,6 +177,11 @@ class EngineMonitor:
     def is_in_service(self) -> bool:
         """False while the node does not expect answers: the engine is released, paused or starting."""
         return self.in_service()
+
+    @property
+    def acts_as_vllm(self) -> bool:
+        """Whether an answer without a finish reason is an aborted one. Other servers export vLLM's metrics too."""
+        return self.adapter.kind == "vllm" and not self.omits_finish_reasons
 
     def _use(self, adapter: Adapter) -> None:
         self.adapter = adapter
@@ -403,6 +410,8 @@ class EngineMonitor:
         except OSError as error:
             self._failed("timeout" if isinstance(error, TimeoutError) else "unreachable", self._no_answer(error))
         health = (await self.ask(self._health))[0] if self._health else 404
+        if health in PROXY_STATUSES:  # an engine that loads or has failed gives 503 too
+            await self._ask_models()
         if health >= 500:
             self.error = self.error or f"{self._health}: answers {health}"
             return None
@@ -420,9 +429,20 @@ class EngineMonitor:
         self._failed("status", f"{self._health}: answers {self._health_status}; the engine's own log says why")
         return True
 
+    async def _ask_models(self) -> tuple[int, bytes]:
+        """Fetch the list of models.
+
+        errors   ConnectFailed, also if a proxy answers in the engine's place
+        """
+        url = self.root + self.adapter.models_path
+        status, body = await self.ask(url)
+        if is_proxy_error(status, body):
+            raise ConnectFailed(f"{url}: a proxy answers {status}, so it cannot reach the engine")
+        return status, body
+
     async def _lists_models(self) -> bool | None:
         url, serves = self.root + self.adapter.models_path, False
-        status, body = await self.ask(url)
+        status, body = await self._ask_models()
         if status == 200:
             with suppress(ValueError, KeyError, TypeError):
                 serves = bool(self.adapter.models(body))

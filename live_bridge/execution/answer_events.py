@@ -13,6 +13,7 @@ from typing import Any
 import orjson
 
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.execution.aborts import AnswerAborted, abort_marker, has_aborted_choice, is_aborted
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
@@ -45,6 +46,7 @@ _PARSED_BYTES = 1 << 20
 """A longer event is passed on unread: a peer could send one that takes seconds to parse."""
 _LAST = re.compile(rb'^data: ?\[DONE\]|(?:^event: ?|"type": ?")(?:response\.(?:completed|incomplete)|message_stop)', re.MULTILINE)
 """The event that ends a complete answer."""
+_DONE = b"data: [DONE]", b"data:[DONE]"
 _GREETING_S = 0.5
 """Wall-clock seconds in which a comment waits with the headers, so that an error soon after it still has its status."""
 _UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
@@ -98,6 +100,18 @@ def error_in(text: bytes) -> AnswerError | None:
     return AnswerError(status, text if "error" in found else orjson.dumps({"error": error}))
 
 
+def check_whole(path: str, body: bytes, *, is_vllm: bool = False) -> None:
+    """Check an answer that is not streamed, and has a status of success.
+
+    errors   AnswerError, AnswerAborted
+    """
+    if error := error_in(body):
+        raise error
+    is_parsed = path in (RESPONSES, MESSAGES) and len(body) <= _PARSED_BYTES
+    if is_aborted(parse_json_or_none(body), is_vllm=is_vllm) if is_parsed else has_aborted_choice(path, body):
+        raise AnswerAborted
+
+
 def has_output(event: bytes) -> bool:
     """Return whether an event shows a client anything of the answer: comments and the role of a message do not."""
     if len(event) > ERROR_BYTES:
@@ -121,11 +135,14 @@ def has_output(event: bytes) -> bool:
 class AnswerEvents:
     """The events of one execution of a request; counts what they hold in `attempt.tokens`."""
 
-    def __init__(self, job: InFlightRequest, usage: int = ALL_USAGE) -> None:
+    def __init__(self, job: InFlightRequest, usage: int = ALL_USAGE, *, is_vllm: bool = False) -> None:
         """Start to count.
 
-        usage   which of the engine's token counts the client gets: NO_USAGE, LAST_USAGE or ALL_USAGE
+        usage     which of the engine's token counts the client gets: NO_USAGE, LAST_USAGE or ALL_USAGE
+        is_vllm   the engine leaves out a finish reason only if it aborts an answer
         """
+        self._is_vllm = is_vllm
+        self._abort_marker = abort_marker(job.path)
         self._job, self._usage = job, usage
         self._attempt = job.attempt
         self._rest = bytearray()  # an event that is incomplete
@@ -136,7 +153,7 @@ class AnswerEvents:
         self._closing = b""  # an event with a finish reason, which waits for the fields _OF_THE_LAST
         self.began = False
         """Whether the client has got anything."""
-        self.error: AnswerError | None = None
+        self.error: AnswerError | AnswerAborted | None = None
         """What the engine has reported instead of the rest."""
 
     @property
@@ -151,7 +168,8 @@ class AnswerEvents:
     def is_usual(self, chunk: bytes) -> bool:
         """Return whether a chunk is one event amid a sound answer, so that `count` is all that it needs."""
         is_one = not self._rest and chunk.find(b"\n\n") + 2 == len(chunk) > 1
-        return is_one and self.began and chunk.find(b"error") < 0 and self._job.keep is None
+        is_sound = chunk.find(b"error") < 0 and chunk.find(self._abort_marker) < 0
+        return is_one and is_sound and self.began and self._job.keep is None and not (self._open and self._attempt.ended_choices)
 
     def finish(self) -> bytes:
         """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
@@ -190,13 +208,19 @@ class AnswerEvents:
         for event in events:
             if not has_begun and self._keeps_alive(event):
                 continue
-            if b"error" in event:
-                self.error = error_in(_content(event))
+            if b"error" in event and (error := error_in(_content(event))):
+                self.error = error
+                if self.began:
+                    self._attempt.error_event = event
+                else:
+                    error.events = out + event
+            elif self._is_abort(event, has_begun=has_begun):
+                self.error = AnswerAborted()
+                self._attempt.is_complete = False
             if self.error is not None:
                 if not self.began:  # another engine may start anew
-                    self._attempt.tokens, self.error.events = 0, out + event
+                    self._attempt.tokens = 0
                     return b""
-                self._attempt.error_event = event
                 break
             out += self.count(event)
             has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
@@ -210,6 +234,16 @@ class AnswerEvents:
         if keep is not None and len(keep) < KEEP_BYTES:
             keep += out
         return out
+
+    def _is_abort(self, event: bytes, *, has_begun: bool) -> bool:
+        """VLLM states no reason for a choice that it aborts before its first token, and still ends the stream properly."""
+        path = self._job.path
+        if self._abort_marker not in event:
+            lacks_reason = self._open and self._attempt.ended_choices if has_begun else not self._attempt.tokens
+            return bool(self._is_vllm and lacks_reason and event.startswith(_DONE))
+        if path in (RESPONSES, MESSAGES) and len(event) <= _PARSED_BYTES:
+            return is_aborted(parse_json_or_none(_content(event)), is_vllm=self._is_vllm, has_output=has_begun)
+        return has_aborted_choice(path, event)
 
     def _keeps_alive(self, event: bytes) -> bool:
         """If an event is the comment of an engine that takes its time, send one to the receiver and return True."""

@@ -1,5 +1,6 @@
 """One execution of a request, by one engine or peer."""
 
+import re
 import time
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -19,10 +20,12 @@ CANCELLED = "cancelled"
 UNAVAILABLE = frozenset({402, 403, 407, 408, 429})
 """Statuses that describe an engine or its gateway, and not the request."""
 NO_ROUTE = frozenset({404, 405, 501})
+PROXY_STATUSES = frozenset({502, 503})
 NO_RETRY = b"x-should-retry", b"false"
 """OpenAI's and Anthropic's clients obey this header, and so does a buyer."""
 REQUEST_FAULT = b"x-request-fault", b"true"
 """By this header, a seller says that its engine fails this request, and serves a canary."""
+_API_ERROR = re.compile(rb'\s*\{.*"(?:error|detail)"', re.DOTALL)
 Executor = int | str
 """The index of an own engine, or the id of a peer."""
 WholeResponse = tuple[int, Headers, bytes]
@@ -114,3 +117,8 @@ def failure_of(status: int) -> Failure:
     if status in UNAVAILABLE:
         return Failure.UNAVAILABLE
     return Failure.ERROR if status == 401 or (status >= 500 and status != 501) else Failure.INVALID
+
+
+def is_proxy_error(status: int, body: bytes) -> bool:
+    """Return whether a response looks like that of a proxy which cannot reach its server. Engines report errors as JSON."""
+    return status in PROXY_STATUSES and not _API_ERROR.match(body)

@@ -8,10 +8,12 @@ from live_bridge.execution.request import READING, ROUTES, features_of, read_obj
 
 _WORD = " the"
 """One token for common tokenizers, and by the node's estimate."""
+_TOKEN_ID = 1
+"""Every vocabulary has it."""
 _TEMPLATE_TOKENS = 64
 """Room in the context for a chat template."""
 _MAX_INPUTS = 256
-_BATCH_FIELDS = "prompt", "input", "documents", "text_2"
+_BATCH_FIELDS = "prompt", "input", "documents", "text_2", "items", "texts"
 _PLAIN_FIELDS = {
     *("model", "messages", "prompt", "input", "system", "instructions", "stream", "stream_options", "store", "user"),
     *("max_tokens", "max_completion_tokens", "max_output_tokens", "n", "stop", "seed", "service_tier", "metadata"),
@@ -44,14 +46,30 @@ def similar_canary(job: InFlightRequest, context: int, serial: int) -> bytes:
 
 
 def _canary(job: InFlightRequest, texts: list[str], limit: int) -> dict[str, Any]:
-    prompt, limits = ROUTES[job.path]
+    limits = ROUTES[job.path][1]
+    return {"model": job.facts.model or None, **_prompt_fields(job, texts, limit), **dict.fromkeys(limits[:1], limit)}
+
+
+def _prompt_fields(job: InFlightRequest, texts: list[str], limit: int) -> dict[str, Any]:
+    """Follow the protocol of each route, as vLLM and llama.cpp define it."""
     text = texts if len(texts) > 1 else texts[0]
-    fields: dict[str, Any]
-    if job.path in READING:  # for /classify, /rerank and /score; vLLM ignores the fields of the other routes
-        fields = {"input": text, "query": "Hi", "documents": texts, "text_1": "Hi", "text_2": text}
-    elif prompt == "messages":
-        chat = [{"role": "user", "content": texts[0]}]
-        fields = {prompt: [chat] if job.path.endswith("/batch") else chat}
-    else:
-        fields = {prompt: text}
-    return {"model": job.facts.model or None, **fields, **dict.fromkeys(limits[:1], limit)}
+    chat = [{"role": "user", "content": texts[0]}]
+    match job.path:
+        case "/v1/chat/completions/batch":
+            return {"messages": [chat]}
+        case "/generative_scoring":
+            return {"query": "Hi", "items": texts, "label_token_ids": [_TOKEN_ID]}
+        case "/v1/systemone":
+            return {"state": texts[0], "questions": {"ok": {"type": "noul", "instructions": "Is this a text?"}}}
+        case "/v2/embed":
+            return {"texts": texts}
+        case "/inference/v1/generate":
+            return {"token_ids": [_TOKEN_ID] * len(texts[0].split()), "sampling_params": {"max_tokens": limit}}
+        case "/completion" | "/infill":
+            return {"prompt": texts[0], "input_prefix": "", "input_suffix": "", "n_predict": limit}
+        case "/invocations" if not {"messages", "prompt"}.isdisjoint(request := read_object(job.body)):
+            return {"messages": chat} if "messages" in request else {"prompt": text}
+    if job.path in (*READING, "/invocations"):  # for /classify, /rerank and /score; vLLM ignores the fields of the other routes
+        return {"input": text, "query": "Hi", "documents": texts, "text_1": "Hi", "text_2": text}
+    prompt = ROUTES[job.path][0]
+    return {prompt: chat if prompt == "messages" else text}

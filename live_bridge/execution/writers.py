@@ -44,10 +44,20 @@ class DirectWriter:
 class StreamWriter:
     """Writes a streamed answer. Its headers wait for the first output, so that an execution that fails earlier can be retried."""
 
-    def __init__(self, sink: ResponseWriter, job: InFlightRequest, now: Now, status: int, headers: Headers, usage: int) -> None:
-        """Take the receiver, status and headers of the answer, and which token counts it gets; see AnswerEvents."""
+    def __init__(
+        self,
+        sink: ResponseWriter,
+        job: InFlightRequest,
+        now: Now,
+        status: int,
+        headers: Headers,
+        usage: int,
+        *,
+        is_vllm: bool = False,
+    ) -> None:
+        """Take the receiver, and the status and headers of the answer; for the rest, see AnswerEvents."""
         self._sink, self._attempt, self._now, self._head = sink, job.attempt, now, (status, headers)
-        self._events = AnswerEvents(job, usage)
+        self._events = AnswerEvents(job, usage, is_vllm=is_vllm)
         self._direct_response: Callable[[], Response | None] = (
             sink.direct_response if isinstance(sink, DirectWriter) else lambda: None
         )
@@ -56,7 +66,7 @@ class StreamWriter:
     async def write(self, chunk: bytes) -> None:
         """Write the events that `chunk` completes; an empty one tells the receiver that the engine is at work.
 
-        errors   AnswerError when the engine reports one instead of the rest
+        errors   AnswerError when the engine reports one instead of the rest, and AnswerAborted
         """
         events = self._events.feed(chunk) if chunk else b""
         if events and self.began and self._events.error is None:  # as usual, and faster

@@ -37,6 +37,7 @@ MAX_ID_BYTES = 200
 """Part of a client's x-request-id that is kept."""
 NEVER = float("inf")
 STATUS_LINES = {int(status): f"HTTP/1.1 {int(status)} {status.phrase}\r\n".encode() for status in HTTPStatus}
+_ANTHROPIC_PATH = "/v1/messages"
 _ANTHROPIC_ERRORS = {
     401: "authentication_error",
     402: "billing_error",
@@ -151,6 +152,8 @@ class Response:
             headers = [*(pair for pair in headers if pair[0] not in names), *self._fixed]
         if self.request_id and header_of(headers, b"x-request-id") is None:
             headers = [*headers, (b"x-request-id", self.request_id.encode())]
+        if self.path.startswith(_ANTHROPIC_PATH):
+            headers = _with_anthropic_id(headers)
         text = header_bytes(headers)
         self.started = True
         self.status = status
@@ -603,6 +606,12 @@ def fixed_headers(asked: Headers, origins: Collection[bytes]) -> Headers:
     return found
 
 
+def _with_anthropic_id(headers: Headers) -> Headers:
+    """Anthropic's clients read the id from `request-id`."""
+    request_id = header_of(headers, b"x-request-id")
+    return [*headers, (b"request-id", request_id)] if request_id and header_of(headers, b"request-id") is None else headers
+
+
 def new_request_id() -> str:
     """Return an id for an error whose handler has not named the request."""
     return os.urandom(8).hex()
@@ -622,7 +631,7 @@ def send_error(response: Response, status: int, message: str, code: str, more: H
 
 def error_body(path: str, status: int, message: str, code: str) -> dict[str, Any]:
     kind = "rate_limit_error" if status == 429 else "invalid_request_error" if status < 500 else "server_error"
-    if not path.startswith("/v1/messages"):
+    if not path.startswith(_ANTHROPIC_PATH):
         return {"error": {"message": message, "type": kind, "param": None, "code": code}}
     kind = _ANTHROPIC_ERRORS.get(status, kind if status < 500 else "api_error")
     return {"type": "error", "error": {"type": kind, "message": message, "code": code}}

@@ -1,12 +1,12 @@
 """Traces requests with OpenTelemetry: a span for each client's request, and one for each execution of it. No span holds text.
 
-Imported only when the environment asks for traces (`factory.request_classes`): the classes below replace those that they extend.
+Imported only when the environment asks for traces (`factory.tracer_for`).
 """
 
 import os
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from functools import cached_property
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from hashlib import blake2b
 from typing import Any
 
@@ -19,22 +19,25 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, ConsoleSpanExport
 from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanKind, StatusCode, TraceFlags
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from live_bridge.api.completions import CompletionsHandler
-from live_bridge.engine.client import EngineClient
-from live_bridge.execution.attempt import CANCELLED, SUCCESS, Attempt
+from live_bridge.clock import Clock
+from live_bridge.execution.attempt import SUCCESS
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import RequestRecord
-from live_bridge.execution.request import EMBEDDINGS, MOST_TOKENS
-from live_bridge.execution.writers import Now, ResponseWriter
+from live_bridge.execution.request import EMBEDDINGS, MESSAGES, MOST_TOKENS, RESPONSES
+from live_bridge.execution.tracer import Tracer
+from live_bridge.execution.writers import ResponseWriter
 from live_bridge.http.types import Headers
-from live_bridge.peers.delegation_client import DelegationClient
 
 EXPORT_S = 2.0
 """Time limit of an export, unless one of TIMEOUTS sets it: the node's exit waits for the last one."""
 TIMEOUTS = "OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"
-OPERATIONS = {"/v1/completions": "text_completion", EMBEDDINGS: "embeddings"}
-"""Names of operations in the semantic conventions for generative AI; "chat" for all other paths."""
+OPERATIONS = {
+    **dict.fromkeys(("/v1/chat/completions", "/v1/chat/completions/batch", MESSAGES, RESPONSES), "chat"),
+    **dict.fromkeys(("/v1/completions", "/completion", "/infill", "/inference/v1/generate"), "text_completion"),
+    **dict.fromkeys((EMBEDDINGS, "/v2/embed"), "embeddings"),
+}
+"""Names in the semantic conventions for generative AI. Any other operation is named after the end of its path."""
 MAX_TEXT = 256
 """Characters of a name that a client or a peer has chosen."""
 HEADERS = frozenset((b"traceparent", b"tracestate"))
@@ -86,7 +89,7 @@ def _start_span(request_id: str, path: str, headers: Headers, model: str, kind: 
     parent = PROPAGATOR.extract({name.decode(): value.decode("latin-1") for name, value in headers if name in HEADERS})
     if kind is SpanKind.CLIENT and not trace.get_current_span(parent).get_span_context().is_valid:  # a peer's request
         parent = trace.set_span_in_context(NonRecordingSpan(shared_context(request_id)))
-    operation, model = OPERATIONS.get(path, "chat"), _exportable(model)
+    operation, model = OPERATIONS.get(path) or path.rpartition("/")[2], _exportable(model)
     attributes = {
         "gen_ai.operation.name": operation,
         "gen_ai.provider.name": "wwwserve",
@@ -119,25 +122,6 @@ def _end_span(span: Span, job: InFlightRequest | None, outcome: str) -> None:
     span.end()
 
 
-async def traced(
-    job: InFlightRequest,
-    sink: ResponseWriter,
-    kind: SpanKind,
-    run: Callable[[ResponseWriter], Awaitable[str]],
-    links: Sequence[Link] = (),
-) -> str:
-    """Run an execution inside a span; return its outcome. Meanwhile the headers of `job` name the span as parent."""
-    headers = job.headers
-    span = _start_span_of(job, kind, links)
-    outcome = CANCELLED
-    try:
-        outcome = await run(SpanWriter(sink, span))
-        return outcome
-    finally:
-        job.headers = headers
-        _end_span(span, job, SUCCESS if job.attempt.is_served else outcome)
-
-
 def _attributes_of(report: dict[str, Any]) -> dict[str, Any]:
     """Attributes cannot nest, so lists become JSON. The span states the outcome itself."""
     return {
@@ -147,48 +131,32 @@ def _attributes_of(report: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-class TracedCompletionsHandler(CompletionsHandler):
-    """Adds a span for each request of a client."""
-
-    @cached_property
-    def _spans(self) -> dict[InFlightRequest, Span]:
-        return {}
+class SpanTracer(Tracer):
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._spans: dict[InFlightRequest, Span] = {}
 
     def begin(self, job: InFlightRequest) -> None:
         self._spans[job] = _start_span_of(job, SpanKind.SERVER)
 
-    def _end(self, outcome: RequestOutcome) -> RequestRecord:
-        record, job, request = super()._end(outcome), outcome.job, outcome.request
+    @contextmanager
+    def execution(self, job: InFlightRequest, sink: ResponseWriter, *, at_peer: bool) -> Iterator[ResponseWriter]:
+        """An own engine that exports traces continues the span. That of a peer's execution links to the peer's trace."""
+        headers = job.headers
+        span = _start_span_of(job, SpanKind.CLIENT, [Link(shared_context(job.id))] if at_peer else ())
+        try:
+            yield SpanWriter(sink, span)
+        finally:
+            job.headers = headers
+            _end_span(span, job, SUCCESS if job.attempt.is_served else job.attempt.outcome)
+
+    def end(self, outcome: RequestOutcome, record: RequestRecord, report: Callable[[RequestRecord], dict[str, Any]]) -> None:
+        job, request = outcome.job, outcome.request
         span = self._spans.pop(job) if job else _start_span(record.id, request.path, request.headers, "", SpanKind.SERVER)
         if span.is_recording():
-            span.set_attributes(_attributes_of(self._status.requests.report(record)))
+            span.set_attributes(_attributes_of(report(record)))
         if outcome.response.status:
             span.set_attribute("http.response.status_code", outcome.response.status)
         if job and job.facts.stream and outcome.ttft_s is not None:
-            span.set_attribute("gen_ai.response.time_to_first_chunk", self._runner.clock.to_wall_seconds(outcome.ttft_s))
+            span.set_attribute("gen_ai.response.time_to_first_chunk", self._clock.to_wall_seconds(outcome.ttft_s))
         _end_span(span, job, outcome.result)
-        return record
-
-
-class TracedEngineClient(EngineClient):
-    """Adds a span for each execution by the own engine. An engine that exports traces, too, continues it."""
-
-    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
-        attempt = super().attempt
-        await traced(job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, now)))
-        return job.attempt
-
-
-class TracedDelegationClient(DelegationClient):
-    """Adds a span for each execution by a peer, with a link to the trace in which the peer records it."""
-
-    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
-        attempt = super().attempt
-        await traced(
-            job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, peer)), [Link(shared_context(job.id))]
-        )
-        return job.attempt
-
-
-async def _outcome(attempt: Awaitable[Attempt]) -> str:
-    return (await attempt).outcome

@@ -12,7 +12,8 @@ import orjson
 
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import MOST_BODY, EngineClient
-from live_bridge.execution.answer_events import AnswerError, error_in
+from live_bridge.execution.aborts import AnswerAborted
+from live_bridge.execution.answer_events import AnswerError, check_whole
 from live_bridge.execution.attempt import NO_RETRY, REQUEST_FAULT, SUCCESS, Attempt, Failure, WholeResponse, failure_of
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
@@ -114,6 +115,7 @@ class DelegationClient:
         self._metrics = node.metrics
         self._status = node.status
         self._spawn = node.spawn
+        self._tracer = node.tracer
         self._peer_client = peer_client
         self._wallet = wallet
         engine = node.settings.engine
@@ -384,6 +386,10 @@ class DelegationClient:
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
         """Let the peer that has accepted `job` execute it into `sink`; see EngineClient.attempt."""
+        with self._tracer.execution(job, sink, at_peer=True) as writer:
+            return await self._attempt(job, writer, peer)
+
+    async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
         purchase = self._orders[job.id].purchases[peer]
         held = purchase.escrow
         record = self._directory.get(peer)
@@ -510,7 +516,7 @@ class PeerResponse:
                     await self._take(frame)
             self._decoder.finish()
             await self._end()
-        except FrameError as error:
+        except (FrameError, AnswerAborted) as error:
             await self.cut("executor_failed", str(error))
         except AnswerError as error:
             assert self._head
@@ -595,9 +601,8 @@ class PeerResponse:
             attempt.outcome = SUCCESS
         elif head.status >= 400:
             self._record_error(head.status, (head.status, head.headers, body))
-        elif error := error_in(body):
-            raise error
         else:
+            check_whole(job.path, body)
             attempt.prompt_tokens = token_counts(body)[0]
             attempt.tokens = self.counted()
             attempt.text_tokens = 0 if attempt.tokens else text_tokens(body)

@@ -334,6 +334,7 @@ class EngineAdded:
 
     engine: int
     profile: dict[str, Any]  # the fields of EngineProfile
+    shares_market: bool = False  # with the other engines, if requests have named their model
 
 
 @dataclass(slots=True)

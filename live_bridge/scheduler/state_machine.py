@@ -157,6 +157,7 @@ class Scheduler:
                 )
             case on.EngineAdded(index, profile):
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
+                self.own_engines.note_model(is_named=event.shares_market and self.node.model != membership.ANY_MODEL)
             case on.LimitsConfigured():
                 self.autoscaler.limits, self.own_engines.is_provider = event, event.is_provider
                 for engine in () if event.is_provider else self.engines:

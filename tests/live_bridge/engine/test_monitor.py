@@ -249,9 +249,9 @@ def test_an_engine_that_hangs_is_neither_alive_nor_idle_once_its_metrics_are_sta
     watched(scenario)
 
 
-def test_an_engine_whose_front_says_503_dies_only_by_and_by() -> None:
+def test_an_engine_whose_front_says_504_dies_only_by_and_by() -> None:
     async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
-        backend.status = 503
+        backend.status = 504
         await backend.polls(2)
         assert monitor.alive
         await until(lambda: not monitor.alive)

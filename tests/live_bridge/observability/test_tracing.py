@@ -11,7 +11,8 @@ from unittest.mock import Mock
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from live_bridge.factory import request_classes
+from live_bridge.clock import Clock
+from live_bridge.factory import tracer_for
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
@@ -143,7 +144,7 @@ def test_the_environment_can_switch_traces_off(
     monkeypatch.setattr(tracing, "start", started.append)
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    assert (request_classes("me")[0] is tracing.TracedCompletionsHandler) is writes is bool(started)
+    assert isinstance(tracer_for("me", Clock()), tracing.SpanTracer) is writes is bool(started)
 
 
 @pytest.mark.parametrize(("name", "timeout_s"), [("TRACES_TIMEOUT", None), ("TIMEOUT", None), ("ENDPOINT", tracing.EXPORT_S)])

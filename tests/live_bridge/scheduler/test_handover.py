@@ -227,6 +227,14 @@ async def test_an_added_engine_joins_a_handover_and_leaves_it_by_its_own_inputs_
     assert node.handed_over == []
 
 
+async def test_an_added_engine_is_a_peer_of_the_first_although_requests_have_named_its_model(node):
+    node.runner.scheduler.own_engines.note_model(is_named=True)
+    node.runner.dispatch(on.EngineAdded(1, asdict(PROFILE), shares_market=True))
+    node.runner.scheduler.own_engines.survey(node.runner.clock.now())
+    assert node.runner.scheduler.node.peers_alive == 1 + node.runner.view.peers_alive() >= 1
+    assert {engine.node.model for engine in node.runner.scheduler.engines} == {OWN_MODEL}
+
+
 async def test_the_papers_rules_replace_a_policy_that_fails_during_a_handover(node):
     await node.run(600)
     with patch.object(node.policy_runner.baseline.policy, "act", side_effect=RuntimeError):

@@ -1,0 +1,50 @@
+"""Recognises answers that an engine has aborted, as vLLM does when it is stopped, paused or put to sleep. Their status is 200."""
+
+import re
+from typing import Any
+
+from live_bridge.execution.request import EMBEDDINGS, MESSAGES, RESPONSES, TOKENIZING
+from live_bridge.http.types import HttpError
+
+_ABORTED_CHOICE = re.compile(rb'"finish_reason": ?"abort"')
+_MARKERS = {MESSAGES: b"message_delta", RESPONSES: b'"output_tokens"'}
+_WITHOUT_CHOICES = frozenset({MESSAGES, RESPONSES, EMBEDDINGS, *TOKENIZING})
+"""Some of these routes quote objects, into which a client could write any finish reason."""
+
+
+class AnswerAborted(HttpError):  # noqa: N818 - it says what happened
+    """Counts like a connection that the engine has dropped."""
+
+    def __init__(self) -> None:
+        super().__init__("has aborted the answer")
+
+
+def abort_marker(path: str) -> bytes:
+    """Return bytes without which no event of this route shows an abort, so that the others need no parsing."""
+    return _MARKERS.get(path, b'"abort"')
+
+
+def has_aborted_choice(path: str, text: bytes) -> bool:
+    """Read an answer or an event without parsing it."""
+    return path not in _WITHOUT_CHOICES and _ABORTED_CHOICE.search(text) is not None
+
+
+def is_aborted(content: Any, *, is_vllm: bool, has_output: bool = False) -> bool:
+    """Read a parsed answer or last event of /v1/messages or /v1/responses, which have no reason for an abort.
+
+    vLLM leaves out `stop_reason`, or claims a complete answer of no tokens, although it counts even an immediate end as one.
+    """
+    match content:
+        case {"type": "response.completed" | "response.incomplete", "response": response}:
+            return is_aborted(response, is_vllm=is_vllm, has_output=has_output)
+        case {"object": "response", "status": "cancelled"}:
+            return True
+        case {"object": "response", "status": "completed" | "incomplete", "usage": {"output_tokens": 0}, "output": list(items)}:
+            return is_vllm and not has_output and all(isinstance(one, dict) and one.get("content") == [] for one in items)
+        case {"type": "message", "usage": _, **rest}:
+            return is_vllm and not rest.get("stop_reason")
+        case {"type": "message_delta", "delta": {"stop_reason": None}}:
+            return is_vllm
+        case {"type": "message_delta", "usage": {"output_tokens": 0}}:
+            return is_vllm and not has_output
+    return False

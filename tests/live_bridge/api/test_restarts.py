@@ -1,0 +1,242 @@
+"""A node while the programs around it stop and start: engines that abort answers, proxies before them, and its own drain."""
+
+import json
+from itertools import product
+
+import pytest
+
+from live_bridge.execution.aborts import AnswerAborted
+from live_bridge.execution.answer_events import AnswerEvents, check_whole
+from live_bridge.execution.attempt import is_proxy_error
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RequestInfo
+from tests.live_bridge.api.test_outcomes import CHAT, MESSAGES, RESPONSES, TEXT, events_of, site, until
+from tests.live_bridge.real_nodes import EVENTS, JSON, RunningNodes, market_file, status
+
+DONE = b"data: [DONE]\n\n"
+BATCH = f"{CHAT}/batch"
+PAGE = b"<html><h1>502 Bad Gateway</h1></html>"
+
+
+def sse(*contents):
+    return b"".join(b"data: %b\n\n" % json.dumps(one).encode() for one in contents)
+
+
+def choice(reason=None, index=0, **delta):
+    return {"choices": [{"index": index, "delta": delta, "finish_reason": reason}]}
+
+
+def response_of(tokens, state="completed", **more):
+    output = [{"type": "message", "content": [{"text": " a"}] * tokens}]
+    return {"object": "response", "status": state, "output": output, "usage": {"output_tokens": tokens}, **more}
+
+
+def message_end(reason, tokens):
+    return sse(
+        {"type": "message_delta", "delta": {"stop_reason": reason}, "usage": {"output_tokens": tokens}}, {"type": "message_stop"}
+    )
+
+
+ROLE, WORD = choice(role="assistant", content=""), choice(content=" a")
+NO_TOKENS = {"choices": [], "usage": {"prompt_tokens": 5, "completion_tokens": 0}}
+ABORTED_WHOLE = dict.fromkeys((CHAT, TEXT, BATCH), choice("abort")) | {
+    MESSAGES: {"type": "message", "content": [{"text": " a"}], "usage": {"output_tokens": 1}},
+    RESPONSES: response_of(0),
+}
+ABORTED_EARLY = {
+    CHAT: sse(ROLE, NO_TOKENS) + DONE,
+    TEXT: DONE,
+    "/invocations": sse(ROLE) + DONE,
+    MESSAGES: sse({"type": "message_start", "message": {}}) + message_end("end_turn", 0),
+    RESPONSES: sse({"type": "response.created"}, {"type": "response.completed", "response": response_of(0)}),
+}
+ABORTED_LATE = dict.fromkeys((CHAT, TEXT, "/invocations"), sse(choice("abort")) + DONE) | {
+    MESSAGES: message_end(None, 1),
+    RESPONSES: sse({"type": "response.completed", "response": response_of(1, "cancelled")}),
+}
+
+
+def aborting(own, *, is_late=False, times=1):
+    """Let the engines abort so many requests as vLLM does, and serve the next."""
+    left = [times]
+
+    async def answer(request, response):
+        path = request.path
+        if not left[0]:
+            return await own.answer(request, response)
+        left[0] -= 1
+        if not json.loads(request.body).get("stream"):
+            return response.send(200, JSON, json.dumps(ABORTED_WHOLE[path]).encode())
+        response.start(200, EVENTS)
+        if is_late:
+            await response.write(events_of(path)[0])
+            await until(lambda: own.buyer.job.is_answered)
+        await response.write((ABORTED_LATE if is_late else ABORTED_EARLY)[path])
+        return response.end()
+
+    for engine in own.engines:
+        engine.script = answer
+
+
+async def post(own, path=CHAT, *, stream=False):
+    """Return the response, its body, and the request's entry in /requests."""
+    body = {"model": "m", "user": "ann", "messages": [{"role": "user", "content": "hi"}], "prompt": "hi", "input": "hi"}
+    body |= {"max_tokens": 100, "store": False, "stream": stream}
+    with await own.client.request("POST", own.url + path, [(b"x-api-key", b"ample")], json.dumps(body).encode()) as reply:
+        text = await reply.body(1 << 20)
+    await until(lambda: not own.node.runner.jobs)
+    found = own.node.node_status.requests.find(reply.header(b"x-request-id"))
+    return reply, text, found[0] if found else None
+
+
+async def check_aborts(origin, executor):
+    for path, stream in [*product(ABORTED_WHOLE, [False]), *product(ABORTED_EARLY, [True])]:
+        aborting(executor)
+        asked = sum(engine.executions for engine in executor.engines)
+        reply, text, record = await post(origin, path, stream=stream)
+        assert (reply.status, record["outcome"]) == (200, "success") and b" a" in text, (path, stream)
+        assert sum(engine.executions for engine in executor.engines) == asked + 2, (path, stream)
+    for path in ABORTED_LATE:
+        aborting(executor, is_late=True)
+        _, text, record = await post(origin, path, stream=True)
+        assert (record["outcome"], record["output_tokens"]) == ("interrupted", 1), path
+        assert b"event: error" in text and b"abort" not in text and DONE not in text, path
+
+
+async def test_an_aborted_answer_is_retried_before_its_first_token_and_interrupted_after_it(tmp_path):
+    async with site(tmp_path, 2) as own:
+        own.node.completions.failover.budget.spend = lambda: True
+        await check_aborts(own, own)
+
+
+@pytest.mark.long
+async def test_a_seller_retries_an_aborted_answer_too(tmp_path):
+    terms = {"duel_rate": 0, "gossip_s": 0.15, "suspect_rounds": 100, "offer_timeout_s": 15, "quote_timeout_s": 15}
+    market = str(market_file(tmp_path, **terms))
+    async with (
+        site(tmp_path / "seller", 2, market=market) as seller,
+        site(tmp_path / "buyer", model="other", market=market, join=[seller.url]) as buyer,
+    ):
+        await RunningNodes([buyer, seller], [], None, buyer.client).know_each_other()
+        await until(lambda: buyer.node.models.is_of_peers("m"))
+        seller.buyer = buyer
+        seller.node.completions.failover.budget.spend = lambda: True
+        await check_aborts(buyer, seller)
+
+
+@pytest.mark.parametrize(("path", "stream"), [(CHAT, True), (BATCH, False), ("/invocations", True)])
+async def test_a_lone_engine_that_aborts_everything_gives_errors(tmp_path, path, stream):
+    async with site(tmp_path) as own:
+        aborting(own, times=100)
+        reply, _, record = await post(own, path, stream=stream)
+        assert (reply.status, record["outcome"]) == (502, "failed")
+
+
+async def test_an_engine_without_finish_reasons_is_served_even_if_an_answer_is_empty(tmp_path):
+    async with site(tmp_path) as own:
+        for events in sse(ROLE, WORD) + DONE, sse(ROLE) + DONE:
+
+            async def answer(request, response, events=events):
+                response.start(200, EVENTS)
+                await response.write(events)
+                response.end()
+
+            own.engines[0].script = answer
+            _, text, record = await post(own, stream=True)
+            assert (text, record["outcome"]) == (events, "success")
+
+
+@pytest.mark.parametrize(
+    ("events", "is_vllm", "is_aborted"),
+    [
+        (sse(ROLE) + DONE, False, False),
+        (sse(ROLE, {"choices": [], "usage": {"completion_tokens": 1}}) + DONE, True, False),
+        (sse(ROLE, choice("stop")) + DONE, True, False),
+        (sse(WORD, choice(content='"finish_reason":"abort"'), choice(content="abort"), choice("stop")) + DONE, True, False),
+        (sse(WORD, choice("abort")), False, True),
+        (sse(ROLE, choice(index=1, role="assistant"), WORD, choice("stop")) + DONE, True, True),
+    ],
+)
+def test_which_streams_are_aborted(events, is_vllm, is_aborted):
+    job = InFlightRequest("a", CHAT, [], b"", RequestInfo(1, 1, stream=True, model="", most=1, tier=0, choices=2), 0.0)
+    reader = AnswerEvents(job, is_vllm=is_vllm)
+    for event in events.split(b"\n\n")[:-1]:
+        reader.feed(event + b"\n\n")
+    assert isinstance(reader.error, AnswerAborted) == is_aborted
+
+
+@pytest.mark.parametrize(
+    ("path", "content"),
+    [
+        (RESPONSES, response_of(1, metadata={"finish_reason": "abort"})),
+        (RESPONSES, {"object": "response", "status": "queued", "output": [], "usage": None}),
+        (MESSAGES, {"type": "message", "content": [{"input": {"finish_reason": "abort"}}], "stop_reason": "tool_use", "usage": {}}),
+        (f"{CHAT}/derender", choice("abort")),
+    ],
+)
+def test_a_client_cannot_make_an_answer_look_aborted(path, content):
+    assert check_whole(path, json.dumps(content).encode(), is_vllm=True) is None
+
+
+@pytest.mark.parametrize(
+    ("code", "body", "expected"),
+    [
+        (502, PAGE, True),
+        (503, b"no healthy upstream", True),
+        (502, b"", True),
+        (502, b'{"message":"An invalid response was received from the upstream server"}', True),
+        (503, b'{"error":{"message":"Loading model"}}', False),
+        (504, PAGE, False),
+    ],
+)
+def test_a_proxys_page_is_told_from_an_engines_error(code, body, expected):
+    assert is_proxy_error(code, body) == expected
+
+
+@pytest.mark.parametrize("code", [502, 503])
+async def test_requests_wait_for_an_engine_that_restarts_behind_a_proxy(tmp_path, code):
+    async with site(tmp_path, **{"engine.metrics_interval_s": 0.05}) as own:
+        server, monitor = own.engines[0]._server, own.node.engines.first
+        engine, readiness = server._handler, []
+
+        async def proxy(request, response):
+            if not monitor.alive:
+                with await own.client.request("GET", f"{own.url}/ready") as ready:
+                    readiness.append(ready.status)
+                server._handler = engine
+            response.send(code, [], PAGE)
+
+        async def stop(request, response):
+            server._handler, own.engines[0].script = proxy, own.answer
+            await proxy(request, response)
+
+        own.engines[0].script = stop
+        reply, _, _ = await post(own)
+        assert (reply.status, readiness[0]) == (200, 503)
+
+
+async def test_a_proxy_that_limits_the_rate_takes_no_engine_out_of_use(tmp_path):
+    async with site(tmp_path) as own:
+        own.engines[0].script = status(503, PAGE)
+        reply, text, _ = await post(own)
+        assert (reply.status, text, own.node.engines.alive) == (503, PAGE, True)
+
+
+async def test_a_draining_node_closes_the_connections_that_it_refuses(tmp_path):
+    async with site(tmp_path) as own:
+        seen = []
+
+        async def drain(until_s):
+            reply, _, _ = await post(own)
+            seen.append((reply.status, reply.header(b"connection")))
+
+        own.node.connector.drain = drain
+        own.node._on_stop()
+        assert await until(lambda: seen) == [(503, b"close")]
+
+
+async def test_anthropics_clients_get_the_id_of_answers_and_refusals(tmp_path):
+    async with site(tmp_path) as own:
+        for own.row, stream in product(("served", "refused by the engine"), (False, True)):
+            reply, _, record = await post(own, MESSAGES, stream=stream)
+            assert reply.header(b"request-id") == record["id"].encode()
