@@ -37,7 +37,7 @@ class Algorithm:
     trainer: str  # the module in `trainers`
     heads: tuple[str, ...]  # the others keep their default levels
     settings: Mapping[str, Any] = field(default_factory=dict)  # those that differ from the trainer's defaults
-    rate: float = 0.002  # at the start of a training; it falls linearly
+    rate: float = 0.002  # it falls linearly to 2%, except in BenchMARL, which has no schedule
 
     @property
     def searched_rates(self) -> tuple[float, float]:

@@ -12,15 +12,7 @@ import wwwserve
 from benchmarks.algorithms.design import INTERVAL_S, OnUpdate, Training
 
 
-class FallingRate(Callback):  # type: ignore[misc]  # BenchMARL has an environment of its own
-    def on_batch_collected(self, batch: object) -> None:
-        experiment = self.experiment
-        left = max(1 - experiment.total_frames / experiment.config.max_n_frames, 0.02)
-        for optimizer in experiment.optimizers["providers"].values():
-            optimizer.param_groups[0]["lr"] = experiment.config.lr * left
-
-
-class Report(Callback):  # type: ignore[misc]  # likewise
+class Report(Callback):  # type: ignore[misc]  # BenchMARL has an environment of its own
     def __init__(self, on_update: OnUpdate, providers: int) -> None:
         super().__init__()
         self._on_update, self._providers = on_update, providers
@@ -51,5 +43,5 @@ def train(training: Training, on_update: OnUpdate) -> None:
             save_folder=folder,
             **settings["experiment"],
         )
-        callbacks = [FallingRate(), Report(on_update, providers)]
+        callbacks = [Report(on_update, providers)]
         Experiment(task, algorithm, model, training.seed, config, critic_model_config=model, callbacks=callbacks).run()
