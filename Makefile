@@ -3,7 +3,7 @@
 SHELL := /bin/bash -euo pipefail
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help dev train evaluate suite results up test test-long test-nodes test-rest test-e2e test-e2e-nodes test-e2e-rest test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint types format docs site lock clean
+.PHONY: help dev train evaluate suite results up test test-long test-nodes test-rest test-e2e test-e2e-nodes test-e2e-rest test-slow test-live test-adapters test-deploy test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint types format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -19,7 +19,7 @@ RUN := $(VENV)/bin/python
 # tests run side by side, and each computes on one core; those of live nodes wait most of the time.
 # `--dist loadgroup` runs those that share a browser or a market in one process
 PYTEST := -m pytest --dist worksteal -n
-USUAL := not slow and not live and not adapters
+USUAL := not slow and not live and not adapters and not deploy
 KIND := not e2e and not long
 NODE_WORKERS := 2
 # tests start hundreds of processes: where bytecode is not to be written, each would compile all sources anew
@@ -107,7 +107,10 @@ test-live: $(VENV)/.dev clients $(if $(shell command -v npm),coding-agents) ## r
 	$(RUN) -m pytest tests/live_bridge/vllm -m live $(ARGS)
 
 test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its environment; without `make adapters` they skip and say why
-	$(RUN) -m pytest tests/test_adapters.py tests/test_library_exports.py tests/benchmarks/test_scale.py -m adapters $(ARGS)
+	$(RUN) -m pytest tests/test_adapters.py tests/test_library_exports.py tests/benchmarks/test_algorithms.py tests/benchmarks/test_scale.py -m adapters $(ARGS)
+
+test-deploy: $(VENV)/.dev ## the files of deploy/ under real Docker and systemd, in a guest; needs root, and otherwise skips and says why
+	$(RUN) -m pytest tests/deploy -m deploy -v $(ARGS)
 
 test-newest: ## `make test` with the newest versions that pyproject.toml allows, and which of them are not the pinned ones
 	rm -rf .venv-newest

@@ -9,12 +9,16 @@ WORKDIR /opt/wwwserve
 COPY . .
 RUN pip install --no-cache-dir './node[calibrate]'
 
+# the default data folder is the volume; group 0 may write it, since OpenShift runs images under any user id of that group
+RUN ln -s /var/lib/wwwserve/node .live_bridge \
+    && chgrp -R 0 /var/lib/wwwserve && chmod -R g=u /var/lib/wwwserve
+
 USER wwwserve
 VOLUME /var/lib/wwwserve/node
 EXPOSE 9000
 
-# healthy while the node accepts requests and its engine responds
+# healthy while the node accepts requests and its engine responds; unlike urlopen, this asks no http_proxy
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \
-    CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:9000/ready', timeout=2)"]
+    CMD ["python", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9000/ready', timeout=2)"]
 
 ENTRYPOINT ["live_bridge"]

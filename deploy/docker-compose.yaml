@@ -77,7 +77,7 @@ services:
           devices:
             - {driver: nvidia, count: 1, capabilities: [gpu]}
     healthcheck:
-      test: ["CMD", "python3", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8000/health', timeout=2)"]
+      test: ["CMD", "python3", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:8000/health', timeout=2)"]
       interval: 10s
       timeout: 5s
       start_period: 15m # time to load the model

@@ -3,6 +3,8 @@
 import argparse
 import errno
 import importlib
+import os
+import signal
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -135,6 +137,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if not words or words[0] not in JOBS:
         return _no_job(words)
+    if words[0] == "serve" and os.getpid() == 1:  # the first process of a container ignores a signal without a handler
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     with hang_up.deferred() if words[0] == "serve" else nullcontext():
         from wwwserve.packages import explained
 

@@ -90,6 +90,9 @@ class PolicyError(ConfigError):
     """A policy cannot be found, read or asked; the text names place, rule, value and way out."""
 
 
+_HOMES = "/home", "/root", "/run/user"
+
+
 class Named(NamedTuple):
     """A resolved policy name."""
 
@@ -142,7 +145,7 @@ def _find(text: str) -> Named:
             "name that folder, or write one from the trained model by wwwserve.export(model, folder)"
         )
     if folder is None:
-        raise PolicyError(f"policies: there is no {text}; {_did_you_mean(text)}")
+        raise PolicyError(f"policies: there is no {text}; {_why_hidden(text) or _did_you_mean(text)}")
     levels = tuple(-1 if level == "x" else int(level) for level in held[1].split("-")) if held else None
     return Named("policy", "market", levels, folder)
 
@@ -175,7 +178,7 @@ def folder_of(name: str) -> Path | None:
 
 def _existing_folder(name: str) -> Path | None:
     places = (Path(name), Path(FOLDER) / name, ROOT / name, ROOT / FOLDER / name)
-    return next((folder for folder in places if folder.is_dir()), None)
+    return next((folder for folder in places if os.path.isdir(folder)), None)  # noqa: PTH112 - Path raises if it may not look
 
 
 def suffix_of(name: str) -> str:
@@ -244,6 +247,14 @@ def never_forwards(name: str) -> bool:
     if held := HELD.search(split_quote(name)[0]):
         return held[1].split("-")[FORWARD] == "0"
     return re.match(r"constant:\s*\d+\s*[-,]\s*0+\s*[-,]", name) is not None
+
+
+def _why_hidden(text: str) -> str:
+    """Explain a path in a folder that systemd has hidden from this service; empty for any other."""
+    for home in _HOMES:
+        if "INVOCATION_ID" in os.environ and Path(os.path.realpath(text)).is_relative_to(home) and not any(Path(home).glob("*")):
+            return f"the unit's ProtectHome hides {home}; copy the policy to /etc/wwwserve, or set ProtectHome=read-only"
+    return ""
 
 
 def _did_you_mean(text: str) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+import os
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, replace
@@ -76,7 +77,7 @@ def saved(settings: NodeSettings) -> EngineProfile | None:
     """Return what a node has learned, unless the settings now name another engine or profile."""
     path = settings.engine_file(FILE)
     try:
-        profile = load_profile(str(path)) if path.exists() else None
+        profile = load_profile(str(path)) if os.access(path, os.F_OK) else None
     except ConfigError as error:
         LOG.warning("the engine's speed is learned again", extra={"reason": str(error)})
         return None

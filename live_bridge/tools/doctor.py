@@ -65,6 +65,8 @@ def run(args: argparse.Namespace) -> int:
         if stored := stored_overrides(data_dir):
             given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
             directory = working_directory(data_dir)
+    if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
+        os.chdir("/")
     with chdir(directory):
         return asyncio.run(examine(node_settings(args.config, given)))
 

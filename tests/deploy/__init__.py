@@ -1,0 +1,1 @@
+"""The files of deploy/ under real Docker and systemd: `make test-deploy`."""
