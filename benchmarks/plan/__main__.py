@@ -1,4 +1,4 @@
-"""Measures `wwwserve plan` for docs/leaderboard.md, and prints them as JSON."""
+"""Measures `wwwserve plan` for its README.md, and prints them as JSON."""
 
 import argparse
 import json

@@ -42,6 +42,6 @@ heads: ${learned_heads:}     # those that learn, such as [price]; null = all tha
                              # but without price if providers that trade cooperate, since they would learn a cartel
 fixed_levels: null           # of the other heads, such as {forward: 0}; null = accept 4, forward 1, commit 4 and the middle price
 entries: null                # names of the observed entries, such as [markup, peers_markup]; null = all
-observation: null            # my_module:view, what the network sees of an observation; docs/training.md
+observation: null            # my_module:view, what the network sees of an observation; docs/training_reference.md
 policy_class: null           # my_module:MyPolicy, a subclass of the algorithm's policy; null = its MlpPolicy
 time_limit_s: null           # stop PPO after this many seconds, and size the quote search by its steps; null = no limit

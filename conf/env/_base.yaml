@@ -37,4 +37,4 @@ reward:
   token_cost: 0             # of a token executed
   gpu_cost: 400             # of a dollar spent on the own engine, in an elastic market: a miss is worth half a cent
   team_share: 0             # 0 = selfish, 1 = one team
-  function: null            # my_module:reward, called with the parts by name instead of these weights, but for team_share; docs/training.md
+  function: null            # my_module:reward, called with the parts by name instead of these weights, but for team_share; docs/training_reference.md

@@ -218,8 +218,8 @@ by itself, and `render()` does not repeat it. A terminal redraws it in place, at
 `providers`: a fixed number of agents, all of which take part in every episode
 
 `reward`: weights, such as `{"gpu_cost": 50}`, or a function of the parts, such as
-`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). docs/training.md lists
-further parts. `team_share` still applies
+`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). docs/training_reference.md
+lists further parts. `team_share` still applies
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 

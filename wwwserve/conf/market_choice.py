@@ -1,4 +1,4 @@
-"""Chooses the market of a command. docs/legacy.md has the table for users."""
+"""Chooses the market of a command. docs/games.md has the table for users."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
