@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict
-from itertools import product
+from itertools import chain, product
 from pathlib import Path
 from unittest.mock import patch
 
@@ -35,7 +35,7 @@ from wwwserve.agents.training.stored.resume import (
 from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE, auto_folder, locked
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, quoted, text_of
+from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, own_files, quoted, text_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import continuing
 from wwwserve.conf.stored_run import StoredRun
@@ -77,10 +77,11 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
         return
     announce_market(runs[0], given.overrides, is_resumed=resume_path(overrides) is not None)
     sweep = _sweep(overrides) if given.multirun else []
+    choices = chain(*options_of(overrides).values()) if given.multirun else overrides
     sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
     try:
         # Python 3.14 rejects a help text of Hydra 1.3 that is not a string. Hydra's help is never shown here.
-        with patch.object(argparse.ArgumentParser, "_check_help", create=True):
+        with patch.object(argparse.ArgumentParser, "_check_help", create=True), own_files(choices):
             hydra.main(version_base="1.3", config_path=str(FOLDER), config_name="config")(job)()
     finally:
         if sweep:

@@ -1,8 +1,10 @@
 """Settings that Hydra composes: conf/CONFIG.yaml, the files that GROUP=OPTION or GROUP=FILE.yaml choose, and KEY=VALUE."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+import threading
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -12,9 +14,11 @@ from hydra.core.config_store import ConfigStore
 from hydra.core.global_hydra import GlobalHydra
 from hydra.core.override_parser.overrides_parser import OverridesParser
 from hydra.core.override_parser.types import Quote, QuotedString
+from hydra.core.utils import JobRuntime
 from hydra.errors import HydraException, MissingConfigException
 from hydra.version import VersionBase
 from omegaconf import DictConfig, OmegaConf
+from omegaconf.basecontainer import BaseContainer
 from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest, validate
@@ -28,6 +32,8 @@ from wwwserve.conf.unused import warn_of_unused
 from wwwserve.conf.validation import NONE, warn_once
 
 T = TypeVar("T")
+_LOCK = threading.RLock()
+"""Hydra keeps its state, and the caches of its parsers, once for all threads."""
 register_subfolders()
 OmegaConf.register_new_resolver("new_folder", lambda *words: str(new_folder(*words)), use_cache=True, replace=True)
 OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+", "_", text.replace("++", ""))[:100], replace=True)
@@ -107,7 +113,8 @@ def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "confi
     errors     ConfigError
     """
     complete = getattr(kind, "complete_overrides", list)
-    return configure_as_given(kind, complete(overrides), config)
+    with _LOCK:
+        return configure_as_given(kind, complete(overrides), config)
 
 
 def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
@@ -131,31 +138,34 @@ def configure_as_given(kind: type[T], overrides: Sequence[str], config: str = "c
 
 
 def _compose_unchecked(overrides: Sequence[str], config: str) -> DictConfig:
-    for override in overrides:
-        _store_file(override.partition("=")[0], text_of(override))
-    try:
-        with _hydra():
+    with _hydra(), own_files(overrides):
+        try:
             return hydra.compose(config, [force(override) for override in overrides], return_hydra_config=True)
-    except MissingConfigException as error:
-        group, _, name = str(error.missing_cfg_file).rpartition("/")
-        raise ConfigError(f"conf/{group}: has no {name}.yaml; {suggest(name, error.options or ())}") from None
-    except yaml.YAMLError as error:  # in a file of conf/, which Hydra reads itself
-        raise ConfigError(f"conf: is not YAML: {' '.join(str(error).split())}") from None
-    except (HydraException, ValueError) as error:
-        raise ConfigError(f"command line: {' '.join(str(error).split()).replace('++', '')}") from None
+        except MissingConfigException as error:
+            group, _, name = str(error.missing_cfg_file).rpartition("/")
+            raise ConfigError(f"conf/{group}: has no {name}.yaml; {suggest(name, error.options or ())}") from None
+        except yaml.YAMLError as error:  # in a file of conf/, which Hydra reads itself
+            raise ConfigError(f"conf: is not YAML: {' '.join(str(error).split())}") from None
+        except (HydraException, ValueError) as error:
+            raise ConfigError(f"command line: {' '.join(str(error).split()).replace('++', '')}") from None
 
 
 @contextmanager
 def _hydra() -> Iterator[None]:
     """Let Hydra find conf/, and leave it as it was: the program around may be one of Hydra's, too."""
-    register_subfolders()  # a launcher resets the plugins of its workers
-    version, around = VersionBase.instance(), GlobalHydra.instance()
-    before, around.hydra = (version.version_base, around.hydra), None
-    try:
-        with hydra.initialize_config_dir(str(FOLDER), version_base="1.3"):
+    with _LOCK:
+        register_subfolders()  # a launcher resets the plugins of its workers
+        version, around, job = VersionBase.instance(), GlobalHydra.instance(), JobRuntime()
+        before = version.version_base, around.hydra, job.conf.name
+        resolvers = BaseContainer._resolvers  # noqa: SLF001 - OmegaConf has no public way to read them
+        own_resolvers = dict(resolvers)  # Hydra replaces a program's own ${now:}
+        around.hydra = None
+        try:
+            hydra.initialize_config_dir(str(FOLDER), version_base="1.3")
             yield
-    finally:
-        version.version_base, GlobalHydra.instance().hydra = before
+        finally:
+            version.version_base, around.hydra, job.conf.name = before
+            resolvers.update(own_resolvers)
 
 
 def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = "config") -> T:
@@ -227,10 +237,26 @@ def _resumed_folder(values: DictConfig, hydra_config: Any) -> Path | None:
     return Path(path).parent if Path(path).is_file() else Path(path)
 
 
+@contextmanager
+def own_files(overrides: Iterable[str]) -> Iterator[None]:
+    """Let Hydra find each file outside conf/ that a GROUP=PATH.yaml names, under its path, until the block ends."""
+    named = [(override.partition("=")[0], text_of(override)) for override in overrides]
+    files = [(group, path) for group, path in named if path.lower().endswith(YAML) and (FOLDER / group).is_dir()]
+    stored = ConfigStore.instance().repo
+    groups = {group.partition("/")[0] for group, _ in files}
+    before = {group: stored[group] for group in groups & stored.keys()}
+    stored.update(deepcopy(before))
+    try:
+        for group, path in files:
+            _store_file(group, path)
+        yield
+    finally:
+        for group in groups:
+            stored.pop(group, None)
+        stored.update(before)
+
+
 def _store_file(group: str, path: str) -> None:
-    """Let Hydra find a file outside conf/ under its path, if GROUP=PATH.yaml names one."""
-    if not path.lower().endswith(YAML) or not (FOLDER / group).is_dir():
-        return
     folder, _, name = f"{group}/{_unshadowed(group, path).lstrip('/')}".rpartition("/")
     try:
         ConfigStore.instance().store(name, load(group, path)[0], folder)
