@@ -4,14 +4,17 @@ import netrc
 import os
 import shlex
 import sys
+import threading
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
+from weakref import WeakSet
 
 import wandb
 import wandb.errors
+from wandb.sdk import wandb_setup
 
 from wwwserve.conf import ConfigError
 from wwwserve.conf.validation import warn_once
@@ -19,10 +22,47 @@ from wwwserve.conf.validation import warn_once
 FINISH_TIMEOUT_S = 60.0
 """By default, wandb waits forever for a server that has become unreachable."""
 _MAX_TAG_CHARS = 64
+_FINISHED: WeakSet[Any] = WeakSet()
+"""wandb still lists a finished run as active if its process has died."""
+
+
+class _Session:
+    """wandb's setup and helper process. Runs that overlap share them, and the last one leaves them as the first found them."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._runs = 0
+
+    def join(self) -> None:
+        with self._lock:
+            if self._runs == 0:
+                self._found = wandb_setup.singleton()
+                self._had_settings = self._found.settings_if_loaded is not None
+                self._had_process = "WANDB_SERVICE" in os.environ
+                self._hooks = sys.exit, sys.excepthook  # wandb replaces them for good when it starts its process
+            self._runs += 1
+
+    def leave(self) -> None:
+        """Stop a process that our runs have started, which removes its temporary folders, unless the caller has a run open."""
+        with self._lock:
+            self._runs -= 1
+            is_callers = self._had_settings and (self._had_process or "WANDB_SERVICE" not in os.environ)
+            active = wandb_setup.singleton().most_recent_active_run
+            if self._runs or is_callers or (active is not None and active not in _FINISHED):
+                return
+            with suppress(SystemExit):  # wandb exits with the status of its process if a signal has ended that
+                wandb.teardown()
+            sys.exit, sys.excepthook = self._hooks
+            if self._had_settings:  # wandb has no public way to stop its process and keep its settings
+                for name in "_settings", "_settings_environ":
+                    setattr(wandb_setup.singleton(), name, getattr(self._found, name, None))
+
+
+_SESSION = _Session()
 
 
 class RunEnvironment:
-    """Prepares wandb's variables for a run until `restore`. Make it before `resolved`, which reads them.
+    """Prepares wandb for a run until `restore`. Make it before `resolved`, which reads its variables.
 
     wandb's folders move into the run's folder, unless the user has set them.
     """
@@ -37,10 +77,13 @@ class RunEnvironment:
         if "WANDB_TAGS" in os.environ:
             values["WANDB_TAGS"] = ",".join(valid_tags("WANDB_TAGS", os.environ["WANDB_TAGS"].split(","))) or None
         self._former = {name: os.environ.get(name) for name in values}
+        _SESSION.join()
         _set_variables(values)
 
     def restore(self) -> None:
+        """Call it once, after `finish_run` or a failed start."""
         _set_variables(self._former)
+        _SESSION.leave()
 
 
 def _set_variables(values: dict[str, str | None]) -> None:
@@ -72,7 +115,15 @@ def sync_hint(run: Any) -> str:
 
 def resolved() -> Any:
     """Return wandb's settings: its variables stand above the files that `wandb init`, `wandb offline` and `wandb login` write."""
-    return wandb.setup().settings
+    settings = wandb.setup().settings.model_copy()
+    settings.update_from_env_vars(_later_variables())
+    return settings
+
+
+def _later_variables() -> dict[str, str]:
+    """Return the variables that were set after the caller's setup or log-in. wandb ignores them, even WANDB_MODE=offline."""
+    at_setup = getattr(wandb.setup(), "_settings_environ", None) or os.environ
+    return {name: value for name, value in os.environ.items() if at_setup.get(name) != value}
 
 
 def choose_mode(wanted: str = "auto") -> str:
@@ -116,7 +167,9 @@ def start_run(wanted: str, settings: dict[str, Any], **arguments: Any) -> Any:
         arguments.pop("resume", None)
         settings = settings | {"silent": True}
     timeout_s = resolved().finish_timeout or settings.get("finish_timeout", FINISH_TIMEOUT_S)
-    options = wandb.Settings(**settings | {"finish_timeout": timeout_s, "finish_timeout_raises": True})
+    options = wandb.Settings()
+    options.update_from_env_vars(_later_variables())
+    options.update_from_dict(settings | {"finish_timeout": timeout_s, "finish_timeout_raises": True})
     try:
         return wandb.init(mode=mode, reinit="create_new", settings=options, **arguments)
     except wandb.errors.Error as error:
@@ -130,10 +183,5 @@ def start_run(wanted: str, settings: dict[str, Any], **arguments: Any) -> Any:
 
 
 def finish_run(run: Any, exit_code: int) -> None:
-    """Unless another run is open, also stop wandb's process, which removes its temporary folders."""
-    try:
-        run.finish(exit_code=exit_code)
-    finally:
-        if wandb.setup().most_recent_active_run in (None, run):  # a run stays active if wandb's process has died
-            with suppress(SystemExit):  # wandb exits with the status of its process if a signal has ended that
-                wandb.teardown()
+    _FINISHED.add(run)
+    run.finish(exit_code=exit_code)

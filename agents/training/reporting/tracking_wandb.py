@@ -36,13 +36,21 @@ class WandbTracker:
         except BaseException:
             self._environment.restore()
             raise
+        self._finished = False
+        try:
+            self._prepare(run)
+        except BaseException:
+            self.finish(failed=True)
+            raise
+
+    def _prepare(self, run: Run) -> None:
+        """Define the axes, and log the history that the server lacks."""
         self._run.define_metric(STEP)
         self._run.define_metric(_LEARNER_STEP, hidden=True)
         self._run.define_metric(_QUOTE_STEP, hidden=True)
         self._run.define_metric("*", step_metric=STEP)
         self.id: str | None = self._run.id
         self.where: str | None = str(Path(self._run.dir).parent) if self._run.offline else self._run.url
-        self._finished = False
         self._uploaded_step = -1  # by earlier starts of this run
         self._uploaded_learner_step = -1
         self._uploaded_quote_step: float = -1
