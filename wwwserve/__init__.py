@@ -5,6 +5,8 @@ What is listed here is imported when it is first used.
 """
 
 import os
+import random
+import sys
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
@@ -63,6 +65,10 @@ def __getattr__(name: str) -> Any:
         return import_module(f"{__name__}.{name}")
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    if "rich.style" not in sys.modules and find_spec("rich"):  # its import draws from the caller's generator
+        state = random.getstate()
+        import_module("rich.style")
+        random.setstate(state)
     found = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
     globals()[name] = found
     return found

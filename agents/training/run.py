@@ -9,7 +9,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from pkgutil import resolve_name
@@ -66,8 +66,10 @@ def train(
 ) -> Result:
     """Do one run: train where there is something to learn, export, evaluate beside every baseline, log.
 
+    The caller's random generators, torch's thread count and W&B's setup stay as they were.
+
     folder   of the run, for checkpoint, metrics, curves and report; None: runs/NAME/TIME, or runs/auto/DIGEST for resume=auto
-    watch    called with the metrics and agent-steps of each log entry; an exception ends the run
+    watch    called with the metrics and agent-steps of each log entry; its draws are the caller's; an exception ends the run
     command  that does this run again, for the policy's card
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
@@ -129,18 +131,28 @@ def train_in(
     state.write(folder)
     for name, text in files.items():
         write_whole(folder / name, text.encode())
+    borrowed: AbstractContextManager[None] = nullcontext()
+    if _learns(run):  # other runs use neither torch nor the global generators
+        from wwwserve.agents.training import process_state
+
+        borrowed = process_state.borrowed()
+        watch = process_state.handed_back()(watch) if watch else None
     tracker = _open_tracker(run, folder, state)
     if watch:
         tracker = WatchedTracker(tracker, watch)
     failed = True
     try:
-        with interrupt_on_sigterm(), _torch_cache(folder / "torch"):
+        with borrowed, interrupt_on_sigterm(), _torch_cache(folder / "torch"):
             result = learn_export_evaluate(run, folder, tracker, resumed, state.reproduce_command(run.title))
         failed = False
     finally:
         tracker.finish(failed=failed)
     replace(state, score=float(result.score)).write(folder)
     return result
+
+
+def _learns(run: RunConfig) -> bool:
+    return isinstance(run.agents, Learner | ReserveLearner | Exported)
 
 
 def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, RunState]":
@@ -257,7 +269,7 @@ def _open_tracker(run: RunConfig, folder: Path, state: RunState) -> Tracker:
     about = Run(
         name=f"{run.title}_s{run.seed}",
         group=run.env.name,
-        job_type="train" if isinstance(run.agents, Learner | ReserveLearner | Exported) else "eval",
+        job_type="train" if _learns(run) else "eval",
         tags=(run.env.name, run.agents.name),
         config=asdict(run),
         source=source(),
