@@ -44,7 +44,7 @@ class Running(NamedTuple):
 
 
 @contextmanager
-def running(args: Sequence[str], path: str = "/health", core: int | None = None) -> Iterator[Running]:
+def running(args: Sequence[str], path: str = "/health", core: int | None = None, *, checkout: Path = ROOT) -> Iterator[Running]:
     """Run a server on a free port, which replaces {port} in `args`; it is ready when `path` answers 200.
 
     errors   Missing, with the end of its output
@@ -52,7 +52,7 @@ def running(args: Sequence[str], path: str = "/health", core: int | None = None)
     [port], start_s = reserve_ports(1), time.perf_counter()
     args = [*(() if core is None else ("taskset", "--cpu-list", str(core))), *(arg.replace("{port}", str(port)) for arg in args)]
     with tempfile.NamedTemporaryFile() as log:
-        process = subprocess.Popen(args, cwd=ROOT, stdout=log, stderr=log, start_new_session=True)
+        process = subprocess.Popen(args, cwd=checkout, stdout=log, stderr=log, start_new_session=True)
         try:
             while not _answers(port, path):
                 if process.poll() is not None or time.perf_counter() - start_s > READY_S:

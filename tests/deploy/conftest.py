@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[2]
 FOLDER = Path(os.environ.get("DEPLOY_GUEST", ROOT / ".venv-guest"))
 PROGRAMS = "apt-get", "debootstrap", "systemd-nspawn", "micromamba", "unshare", "nsenter", "findmnt", "pgrep"
 BOOT = """
+exec >boot.log 2>&1
 echo $$ >"$1/cgroup.procs"
 exec unshare --mount --cgroup --net --pid --fork --mount-proc sh -ec '
     mount -t tmpfs tmpfs /run

@@ -37,7 +37,7 @@ def serve(host, *settings):
 
 def drains(host, units):
     """Return whether a chat that runs while units stop is answered."""
-    is_running = f"curl -s 127.0.0.1:{PORT}/requests | grep -q '\"outcome\":null'"
+    is_running = f'curl -s 127.0.0.1:{PORT}/requests | grep -q \'"outcome":"in_flight"\''
     return host.succeeds(f"{chat(PORT, 100)} & until {is_running}; do kill -0 $!; sleep 0.1; done; systemctl stop {units}; wait $!")
 
 

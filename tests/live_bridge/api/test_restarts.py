@@ -10,8 +10,8 @@ from live_bridge.execution.answer_events import AnswerEvents, check_whole
 from live_bridge.execution.attempt import is_proxy_error
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RequestInfo
-from tests.live_bridge.api.test_outcomes import CHAT, MESSAGES, RESPONSES, TEXT, events_of, site, until
-from tests.live_bridge.real_nodes import EVENTS, JSON, RunningNodes, market_file, status
+from tests.live_bridge.api.sites import CHAT, MESSAGES, RESPONSES, TEXT, buyer_and_seller, events_of, site, until
+from tests.live_bridge.real_nodes import EVENTS, JSON, status
 
 DONE = b"data: [DONE]\n\n"
 BATCH = f"{CHAT}/batch"
@@ -111,15 +111,7 @@ async def test_an_aborted_answer_is_retried_before_its_first_token_and_interrupt
 
 @pytest.mark.long
 async def test_a_seller_retries_an_aborted_answer_too(tmp_path):
-    terms = {"duel_rate": 0, "gossip_s": 0.15, "suspect_rounds": 100, "offer_timeout_s": 15, "quote_timeout_s": 15}
-    market = str(market_file(tmp_path, **terms))
-    async with (
-        site(tmp_path / "seller", 2, market=market) as seller,
-        site(tmp_path / "buyer", model="other", market=market, join=[seller.url]) as buyer,
-    ):
-        await RunningNodes([buyer, seller], [], None, buyer.client).know_each_other()
-        await until(lambda: buyer.node.models.is_of_peers("m"))
-        seller.buyer = buyer
+    async with buyer_and_seller(tmp_path, 2) as (buyer, seller):
         seller.node.completions.failover.budget.spend = lambda: True
         await check_aborts(buyer, seller)
 

@@ -168,7 +168,7 @@ def test_the_unit_starts_reloads_and_stops_a_node_as_the_page_says() -> None:
     words = shlex.split(service["ExecStart"])
     assert Path(words[0]).name == "live_bridge"
     assert served(words[2:]).config == Path("/etc/wwwserve/node.yaml")
-    assert service["ExecReload"] == "/bin/kill -HUP $MAINPID"
+    assert service["ExecReload"] == "/bin/sh -c 'kill -HUP $MAINPID'"
     assert service["KillMode"] == "mixed", "an engine that the node has started is the node's to end"
     assert float(service["TimeoutStopSec"]) > node_settings(None, {}).limits.shutdown_grace_s + 40, (
         "it may drain, and end an engine"
