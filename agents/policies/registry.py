@@ -139,7 +139,7 @@ def _find(text: str) -> Named:
     if CLASS.fullmatch(text):
         return Named("policy", "market", None, None)
     folder, held = folder_of(text), HELD.search(text)
-    if folder is None and Path(text).is_file():
+    if folder is None and os.path.isfile(text):  # noqa: PTH113 - Path raises if it may not look
         raise PolicyError(
             f"policies: {text} is a file, and a policy is a folder with {POLICY_FILE} and {CARD_FILE}; "
             "name that folder, or write one from the trained model by wwwserve.export(model, folder)"

@@ -1,5 +1,7 @@
 """The unit and the polkit rule, under real systemd."""
 
+from uuid import uuid4
+
 import pytest
 
 from tests.deploy.guest import chat, soon
@@ -37,8 +39,10 @@ def serve(host, *settings):
 
 def drains(host, units):
     """Return whether a chat that runs while units stop is answered."""
-    is_running = f'curl -s 127.0.0.1:{PORT}/requests | grep -q \'"outcome":"in_flight"\''
-    return host.succeeds(f"{chat(PORT, 100)} & until {is_running}; do kill -0 $!; sleep 0.1; done; systemctl stop {units}; wait $!")
+    name = uuid4().hex
+    script = f"{chat(PORT, 100)} -H 'x-request-id: {name}' &\n"
+    script += f"until curl -sf '127.0.0.1:{PORT}/requests?id={name}'; do kill -0 $!; sleep 0.1; done\n"
+    return host.succeeds(f"{script}systemctl stop {units}; wait $!")
 
 
 def has_logged(host, pattern):
