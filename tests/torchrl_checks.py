@@ -69,6 +69,16 @@ class Environment(unittest.TestCase):
                     assert after["truncated"].item() == after["done"].item() == truncations["provider_0"]
                 assert not parallel.agents
 
+    def test_a_restored_batch_continues_as_the_saved_one_also_after_a_reset(self) -> None:
+        env, other = (MarketTorchEnv(networks=2, seed=seed, providers=3, max_cycles=3) for seed in (1, 2))
+        start = env.rollout(2)[:, -1]["next"].exclude(REWARD)
+        other.batch.restore(env.batch.save())
+        rewards = []
+        for one in env, other:
+            torch.manual_seed(0)
+            rewards.append(one.rollout(4, auto_reset=False, tensordict=start.clone(), break_when_any_done=False)["next"][REWARD])
+        assert torch.equal(*rewards)
+
     def test_episodes_are_those_of_a_batch_and_end_with_their_last_observation(self) -> None:
         env = MarketTorchEnv(networks=3, seed=5, actions="levels", invalid_action="raise", overrides=SHORT)
         batch, steps = batch_like(env, 5), env.rollout(12, break_when_any_done=False)

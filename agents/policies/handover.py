@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from wwwserve.agents.policies.inference import OnnxPolicy, PartlyFixedPolicy
+from wwwserve.agents.policies.inference import Drawing, Draws, OnnxPolicy, PartlyFixedPolicy
 from wwwserve.agents.policies.interface import Actions, Policy
 from wwwserve.agents.policies.registry import OPEN_POLICY, folder_of
 from wwwserve.market.action import PRICE_LEVELS
@@ -38,21 +38,35 @@ def was_trained_under_limits(card: Mapping[str, Any]) -> bool:
 
 
 class Standby:
-    """The default provider, beside a trained policy. It takes that policy's draws, so it has no state for a replay to restore."""
+    """The default provider, beside a trained policy. It takes that policy's draws, so a node's replay has no state to restore."""
 
     name = OPEN_POLICY
+    _resumed: tuple[Draws, int] | None = None  # saved draws, and the policy's decisions when they were resumed
 
-    def __init__(self, policy: OnnxPolicy) -> None:
+    def __init__(self, policy: Drawing) -> None:
         folder = folder_of(OPEN_POLICY)
         assert folder is not None
         self._policy = policy
         self._default = OnnxPolicy(folder)
 
+    @property
+    def next_draws(self) -> Draws:
+        draws = self._policy.next_draws
+        if self._resumed is None:
+            return draws
+        saved, decisions = self._resumed
+        return saved._replace(decisions=saved.decisions + max(draws.decisions - decisions, 0))
+
+    def resume(self, saved: Draws) -> None:
+        """Continue from earlier draws. They advance with the policy, which is the caller's and stays as it is."""
+        draws = self._policy.next_draws
+        self._resumed = None if saved == draws else (saved, draws.decisions)
+
     def take_over(self, levels: Actions, rows: np.ndarray, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """Replace the `rows`, a mask, of the levels that the policy has just chosen."""
         if not rows.any():
             return levels
-        self._default.copy_draws(self._policy)
+        self._default.copy_draws(self)
         return np.where(rows[:, None], self._default.act(observation, mask), levels)
 
 

@@ -5,7 +5,7 @@ import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -50,6 +50,20 @@ _ORT_NAMES = "Fail", "InvalidArgument", "InvalidGraph", "InvalidProtobuf", "NoMo
 ORT_ERRORS = tuple(getattr(_ORT_STATE, name, Exception) for name in (*_ORT_NAMES, "RuntimeException"))
 """Exceptions of onnxruntime for a file that it cannot run; they have no common base but Exception, which stands in for one that is
 not where it was in 1.32."""
+
+
+class Draws(NamedTuple):
+    """What selects the random numbers of a policy's next `act`."""
+
+    seed: int | None
+    decisions: int
+    stride: int
+    skipped_networks: int
+
+
+class Drawing(Protocol):
+    @property
+    def next_draws(self) -> Draws: ...
 
 
 class Memory:
@@ -159,10 +173,13 @@ class OnnxPolicy(Sampling):
         """See LoadedPolicy.seek."""
         self._skipped_networks, self._draws = networks, decisions
 
-    def copy_draws(self, other: "OnnxPolicy") -> None:
+    @property
+    def next_draws(self) -> Draws:
+        return Draws(self._seed, self._draws, self._stride, self._skipped_networks)
+
+    def copy_draws(self, other: Drawing) -> None:
         """Let the next `act` take the random numbers of the next one of `other`."""
-        for name in "_seed", "_draws", "_stride", "_skipped_networks":
-            setattr(self, name, getattr(other, name))
+        self._seed, self._draws, self._stride, self._skipped_networks = other.next_draws
 
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
         """Compute the logits of all heads.

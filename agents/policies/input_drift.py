@@ -72,6 +72,10 @@ class InputDrift:
         self.values = np.zeros(self._share.shape)
         """The latest value of each row and name that was far outside."""
 
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        self._was_idle = np.zeros(len(attributes["values"]), bool)  # which older pickles lack
+        self.__dict__.update(attributes)
+
     def record(self, observations: np.ndarray, span_s: float) -> None:
         """Take observations of shape (rows, entries), `span_s` after the previous ones."""
         is_idle = ~has_demand(observations)
@@ -93,6 +97,10 @@ class InputDrift:
         """Begin a new episode in the rows that a mask selects."""
         self._share[rows] = self._averages[rows] = 0.0
         self.is_outside[rows] = False
+
+    def memory(self) -> dict[str, np.ndarray]:
+        """Return the arrays that hold all that is remembered, until the next `record`."""
+        return {name.lstrip("_"): getattr(self, name) for name in ("_averages", "_share", "_was_idle", "is_outside", "values")}
 
     def resize(self, rows: int, reused: Container[int] = ()) -> None:
         """A row that is added or `reused` begins like the one most often outside: a node's engines meet the same traffic."""

@@ -2,8 +2,8 @@
 
 import copy
 import warnings
-from collections.abc import Sequence
-from typing import Any, Protocol, Self, cast
+from collections.abc import Iterable, Sequence
+from typing import Any, Protocol, Self, TypeVar, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +15,7 @@ from wwwserve.market.observation import action_names
 HEADS = len(ACTION_NVEC)
 
 Actions = NDArray[np.int64]
+Whole = TypeVar("Whole")
 
 
 class Policy(Protocol):
@@ -55,7 +56,7 @@ class Sampling:
         return None if self._seed is None else int(self._seed)
 
     def with_seed(self, seed: int) -> Self:
-        twin = copy.deepcopy(self)
+        twin = copy_of(self, [self])
         twin.set_seed(seed)
         return twin
 
@@ -63,7 +64,36 @@ class Sampling:
         self._seed = seed
 
 
-def card_of(policy: Policy) -> dict[str, Any]:
+def copy_of(whole: Whole, policies: Iterable[object]) -> Whole:
+    """Make a deep copy that shares those of its `policies` that cannot be copied, such as one with a lock or an ONNX runtime.
+
+    One whose seed the copy may change shares only such attributes.
+    """
+    memo: dict[int, Any] = {}
+    for policy in policies:
+        if not _try_copy(policy, memo):
+            if isinstance(policy, Sampling):
+                for value in vars(policy).values():
+                    if not _try_copy(value, memo):
+                        memo[id(value)] = value
+            else:
+                memo[id(policy)] = policy
+    return copy.deepcopy(whole, memo)
+
+
+def _try_copy(value: object, memo: dict[int, Any]) -> bool:
+    """Add a deep copy to the memo of `copy.deepcopy`, unless that fails."""
+    known = set(memo) | {id(memo)}
+    try:
+        copy.deepcopy(value, memo)
+    except Exception:  # noqa: BLE001 - each library refuses a copy with an error of its own
+        for key in memo.keys() - known:  # half-made copies
+            del memo[key]
+        return False
+    return True
+
+
+def card_of(policy: object) -> dict[str, Any]:
     """Return the card of a trained policy, or {}. A user's class may mean something else by that name."""
     match getattr(policy, "card", None):
         case {"format": _, "observation": {"version": _, "names": _}, "action": {"levels": _}} as card:

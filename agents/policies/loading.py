@@ -53,7 +53,8 @@ def load(name_or_path: PolicyLike, *, seed: int = 0) -> LoadedPolicy:
                   or package.module:Class, a class with the methods of Policy that is made without arguments;
                   package.module:function, a quote function, alone or behind a policy: specialist+package.module:function;
                   +formula behind a trained policy, for its levels without its learned quote: ppo_router+formula;
-                  an object with the methods of Policy, which is not copied, or its class; a loaded policy, which is copied
+                  an object with the methods of Policy, which is not copied, or its class; a loaded policy, which is copied,
+                  apart from an object of yours that allows no copy
     seed          of the draws of `random` and of trained policies
     errors        PolicyError for a name that is not known, a folder that cannot be used, and an object that is no policy
     """

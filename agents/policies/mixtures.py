@@ -1,6 +1,5 @@
 """Assigns policies to a market's providers: one for all, one for each, or a default with overrides."""
 
-import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
@@ -12,13 +11,13 @@ from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, 
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
-from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, card_of, check_price_level, head_count
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, card_of, check_price_level, copy_of, head_count
 from wwwserve.agents.policies.policy_warnings import LOGGER
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
 from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
 from wwwserve.agents.policies.supervisor import Supervisor
 from wwwserve.conf.validation import warn_once
-from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, put
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -150,11 +149,9 @@ class LoadedPolicy:
     def _hold_always_on(self, market: "BatchedMarket") -> None:
         """Exempt the engines of `always_on` from the release of an idle market, which a target enforces on any policy."""
         default = self.policy.default if isinstance(self.policy, MixedPolicy) else self
-        for provider in range(market.providers):
-            policy = self.overrides.get(provider, default).policy
-            if isinstance(policy, RulePolicy) and policy.name == "always_on" and market.scenario.limits.target_attainment:
-                for node in market.records.node[provider :: market.providers]:
-                    put(node, "keep_until_s", np.inf)
+        policies = [self.overrides.get(provider, default).policy for provider in range(market.providers)]
+        if market.scenario.limits.target_attainment:
+            market.hold_engines([isinstance(policy, RulePolicy) and policy.name == "always_on" for policy in policies])
 
     def attach(self, market: "BatchedMarket") -> None:
         """Give autoscalers the market whose engines they read."""
@@ -180,7 +177,7 @@ class LoadedPolicy:
 
     def with_draws_of(self, seed: int) -> "LoadedPolicy":
         """Return a copy whose draws differ for each `seed`. A policy that was loaded with 0 or `seed` draws as if with `seed`."""
-        twin = copy.deepcopy(self)
+        twin = copy_of(self, self._parties())
         sampling = [party for party in twin._parties() if isinstance(party, Sampling)]  # noqa: SLF001 - of this class
         seeds = {party: party.sample_seed for party in sampling if party.sample_seed is not None}
         first = next(iter(seeds.values()), 0)

@@ -1,13 +1,15 @@
 """Does for simulated providers under `env.limits.as_trained` what a node does around its policy, and counts who decides."""
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from wwwserve.agents.policies.handover import Standby, was_trained_under_limits, why_no_handover
-from wwwserve.agents.policies.inference import OnnxPolicy
+from wwwserve.agents.policies.inference import Draws, OnnxPolicy
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.agents.policies.interface import Actions, Policy, card_of
 from wwwserve.agents.policies.registry import advised_make_or_buy, advised_reserve
@@ -24,10 +26,19 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
+class _Absent:
+    """Stands for a policy that is not at hand, or for a user's object, which need not allow a copy of the batch."""
+
+    name: str
+    card: dict[str, Any]
+    next_draws: Draws = Draws(None, 0, 1, 0)  # noqa: RUF009 - a tuple
+
+
+@dataclass(frozen=True)
 class _Party:
     """A policy and its rows in the batch. Only one that can hand over has the last two."""
 
-    policy: Policy
+    policy: OnnxPolicy | _Absent
     rows: np.ndarray
     standby: Standby | None = None
     drift: InputDrift | None = None
@@ -38,17 +49,22 @@ class Supervisor:
 
     def __init__(self, market: "BatchedMarket", policies: Sequence[Policy]) -> None:
         """Take the policy of each provider of a network."""
-        size = market.networks * market.providers
-        self._parties: list[_Party] = []
-        self._fields: dict[str, np.ndarray] = {}
+        parties = []
         for policy in {id(policy): policy for policy in policies}.values():
             rows = np.flatnonzero(np.tile([one is policy for one in policies], market.networks))
-            party = _Party(policy, rows)
-            if isinstance(policy, OnnxPolicy) and why_no_handover(policy, market.terms) is None:
-                party = replace(party, standby=Standby(policy), drift=InputDrift(policy.card, len(rows), market.observation_size))
-            self._parties.append(party)
-            for name, value in _fields_for(policy, market).items():
-                self._fields.setdefault(name, np.zeros(size, type(value)))[rows] = value
+            if isinstance(policy, OnnxPolicy):
+                parties.append(_party(policy, rows, market, hands_over=why_no_handover(policy, market.terms) is None))
+            else:
+                parties.append(_Party(_Absent(str(getattr(policy, "name", "the policy")), card_of(policy)), rows))
+        self._begin(market, parties)
+
+    def _begin(self, market: "BatchedMarket", parties: list[_Party]) -> None:
+        size = market.networks * market.providers
+        self._parties = parties
+        self._fields: dict[str, np.ndarray] = {}
+        for party in parties:
+            for name, value in _fields_for(party.policy, market).items():
+                self._fields.setdefault(name, np.zeros(size, type(value)))[party.rows] = value
         self._is_handed_over = np.zeros(size, bool)
         self._left_on = np.ones(size, bool)  # by the previous decision
         self._counts = np.zeros((3, size))  # decisions, those handed over, and those overridden
@@ -79,6 +95,45 @@ class Supervisor:
         market.write_providers(self._fields | {"is_outside": self._is_handed_over.astype(int)})
         return levels
 
+    def save(self) -> dict[str, np.ndarray]:
+        """Return its part of a batch's saved state."""
+        draws = [party.standby and party.standby.next_draws for party in self._parties]
+        state = {"supervisor": np.array(self._description), "supervisor_draws": np.array(json.dumps(draws, default=int).encode())}
+        return state | {name: array.copy() for name, array in self._memory().items()}
+
+    def restore(self, market: "BatchedMarket", state: Mapping[str, np.ndarray]) -> None:
+        """Continue from a saved state. If that has other policies, their cards and draws stand for them."""
+        if self._description != state["supervisor"].item():
+            parties = [
+                _party(_Absent(name, card), np.array(rows), market, hands_over=hands_over)
+                for name, card, rows, hands_over in json.loads(state["supervisor"].item())
+            ]
+            self._begin(market, parties)
+            del self._description
+        for party, draws in zip(self._parties, json.loads(state["supervisor_draws"].item()), strict=True):
+            if party.standby:
+                party.standby.resume(Draws(*draws))
+        self.levels = self.levels.copy()  # callers keep those of earlier steps
+        for name, array in self._memory().items():
+            array[:] = state[name]
+
+    @cached_property
+    def _description(self) -> bytes:
+        """The policies and their rows, as JSON."""
+        parties = [
+            (str(getattr(party.policy, "name", "")), card_of(party.policy), party.rows.tolist(), party.standby is not None)
+            for party in self._parties
+        ]
+        return json.dumps(parties, default=str, skipkeys=True).encode()
+
+    def _memory(self) -> dict[str, np.ndarray]:
+        """The arrays that steps change, by their names in a saved state."""
+        arrays = {"is_handed_over": self._is_handed_over, "left_on": self._left_on, "counts": self._counts, "levels": self.levels}
+        for index, party in enumerate(self._parties):
+            if party.drift:
+                arrays |= {f"{index}_{name}": array for name, array in party.drift.memory().items()}
+        return {f"supervisor_{name}": array for name, array in arrays.items()}
+
     def override(self, rows: slice | np.ndarray, fields: Mapping[str, float]) -> None:
         """Give some providers other limits than those of the scenario and their cards."""
         for name, value in fields.items():
@@ -91,13 +146,20 @@ class Supervisor:
         return {"handed_over_share": handed_over / decisions, "overridden_share": overridden / decisions}
 
 
-def _fields_for(policy: Policy, market: "BatchedMarket") -> dict[str, float]:
+def _party(policy: OnnxPolicy | _Absent, rows: np.ndarray, market: "BatchedMarket", *, hands_over: bool) -> _Party:
+    if not hands_over:
+        return _Party(policy, rows)
+    return _Party(policy, rows, Standby(policy), InputDrift(policy.card, len(rows), market.observation_size))
+
+
+def _fields_for(policy: OnnxPolicy | _Absent, market: "BatchedMarket") -> dict[str, float]:
     """Return the fields of a provider that follow the card of its policy."""
     card, limits = card_of(policy), market.scenario.limits
     advised = advised_reserve(card)
     if advised and limits.reserve and limits.reserve != advised:
-        name = getattr(policy, "name", "the policy")
-        warn_once(f"env.limits.reserve: is {limits.reserve}, but {name} advises {advised}; set it to null to follow the card")
+        warn_once(
+            f"env.limits.reserve: is {limits.reserve}, but {policy.name} advises {advised}; set it to null to follow the card"
+        )
     fields = replace(limits, reserve=limits.reserve or advised or LEARNED).provider_fields()
     make_or_buy = ON if limits.make_or_buy and market.terms.payment else OFF
     if make_or_buy and limits.make_or_buy == ADVISED and advised_make_or_buy(card) is False:
@@ -116,7 +178,7 @@ def _runs(levels: Actions, is_on: np.ndarray) -> np.ndarray:
     return np.asarray(np.where(is_on, levels[:, COMMIT] != RELEASE, levels[:, COMMIT] == START))
 
 
-def _is_masked(policy: Policy, levels: Actions, is_on: np.ndarray) -> np.ndarray:
+def _is_masked(policy: OnnxPolicy | _Absent, levels: Actions, is_on: np.ndarray) -> np.ndarray:
     """Whether a trained policy would have routed otherwise, or switched its engine, with the same draws and no mask."""
     unmasked = policy.unmasked_levels() if isinstance(policy, OnnxPolicy) else None
     if unmasked is None or len(unmasked) != len(levels):

@@ -4,12 +4,13 @@ Rewards, observations and masks are written into arrays that stay the same from 
 """
 
 import inspect
+import pkgutil
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from itertools import pairwise, product
 from typing import Any
 
@@ -18,7 +19,8 @@ from numpy.typing import NDArray
 
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs import memory
+from wwwserve.envs import memory, saved_state
+from wwwserve.envs.saved_state import State, upgrade_state
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.sim import tables
 from wwwserve.envs.sim.reserve import ReserveSizer
@@ -35,7 +37,7 @@ from wwwserve.market.payment import Sale
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
-from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call
+from wwwserve.market.quote_function import Kind, Offer, QuoteError, QuoteFunction, UserFunction, checked_call
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
 from wwwserve.reserve_model import LEARNED, load_reserve
@@ -45,6 +47,9 @@ COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_decline
 PART_NAMES = ("attained", "missed", "wealth", "energy")
 _READ_ONLY = frozenset(("scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"))
 """Attributes of a batch from which its tables were built."""
+_SUPERVISOR = "wwwserve.agents.policies.supervisor:Supervisor"
+"""Loaded only to restore a state that has one into a batch that has none: envs/ needs no policies otherwise."""
+_SAVED_TABLES = STATE | {"reward_terms": REWARD_TERMS}
 _UNTIMED = nullcontext()
 _SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
@@ -59,7 +64,7 @@ class BatchedMarket:
     dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in market_config.py);
                "front_door" gives a scenario that has no front door one with a node's defaults
     autoreset  start a new episode in the step that ends one; `final_observations` holds the last observations
-    stagger    for training only: shorten the first episodes of a seed evenly, so that the networks are at different times
+    stagger    for training only: shorten the first episodes after a reset evenly, so that the networks are at different times
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
     threads    threads that share the networks of a step; 1 is fastest unless measured otherwise (benchmarks.simulator)
     compiled   False runs the rules as plain Python, which a debugger can follow: the same results, some hundred times slower;
@@ -96,7 +101,7 @@ class BatchedMarket:
         check(scenario, profiles)
         warn_if_superseded(scenario, terms)
         if stagger and not autoreset and networks > copies:
-            warn_once("Batch: stagger=True shortens the first episodes of a seed; to evaluate a policy, leave it out")
+            warn_once("Batch: stagger=True shortens the first episodes after a reset; to evaluate a policy, leave it out")
         front_door = tables.front_door_of(scenario, dispatch)
         if front_door and not terms.elastic:
             raise ConfigError("market.elastic: must be 1 for a front door and its policies, got 0; use market=elastic")
@@ -126,6 +131,8 @@ class BatchedMarket:
         self.needs_seed = False  # and not seeded since
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
+        self._has_unplayed_quote = False
+        self.view_arrays: State = {}  # what interfaces and renderers remember between steps; `restore` overwrites them in place
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve or LEARNED)
         if scenario.limits.as_trained:
             self._reserve = self._reserve or load_reserve("env.limits.reserve", LEARNED)
@@ -163,6 +170,10 @@ class BatchedMarket:
         self._end_warm_up()
         return self.records
 
+    @property
+    def dispatch(self) -> str:
+        return str(self._made_of["dispatch"])
+
     def _timing(self) -> AbstractContextManager[None]:
         """Count work on plain tables towards compiling."""
         return WARM_UP.timing() if self._is_warming_up else _UNTIMED
@@ -191,16 +202,18 @@ class BatchedMarket:
         if not self._is_warming_up:
             return
         WARM_UP.end()
-        state, plain = self.save(), self.records
+        state, plain = self._copy_tables(), self.records
         self._use_rules(compiled=True)
-        self.restore(state)
-        for name in ("quoter", "reward_terms", "step_trade"):  # which a saved state leaves out
+        self._write_tables(self._fitted(state, {}))
+        for name in ("quoter", "step_trade"):  # which those leave out
             table = getattr(self.records, name)
             copy_into(table, self.as_array(getattr(plain, name), table.dtype))
 
     def _allocate(self, scenario: Scenario) -> None:
         profiles, record, dispatch = (self._made_of[key] for key in ("profiles", "record", "dispatch"))
         terms, networks, compiled = self.terms, self.networks, self._is_compiled
+        if callable(scenario.reward.function):  # the tables would copy it, which a user's object need not allow
+            scenario = replace(scenario, reward=replace(scenario.reward, function=None))
         memory.require("networks", networks, tables.network_bytes(scenario, terms, profiles, record))
         log = tables.most_requests(scenario, profiles) if record else 0
         static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
@@ -277,12 +290,14 @@ class BatchedMarket:
         self._unshaped_rewards = np.zeros(shape)  # written only under a reward function
         self.dollars: NDArray[np.float64] = np.zeros(shape)  # spent on engines in the last step
         self.truncated: NDArray[np.bool_] = np.zeros(self.networks, np.bool_)
+        self._is_held = np.zeros(shape, np.bool_)
 
     def reset(self, seed: int | None = None, *, skip_networks: int = 0, only: NDArray[np.bool_] | None = None) -> None:
         """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use.
 
         skip_networks   with a seed: added to `first_network`
-        only            (networks,): which networks start again, while the others go on; None = all
+        only            (networks,): which networks start again, while the others go on; None = all. Without a seed, a part of
+                        the networks is not staggered again
         """
         if seed is None and self.needs_seed:
             warnings.warn(
@@ -301,13 +316,14 @@ class BatchedMarket:
         with self._timing():
             for begin, end in [(0, self.networks)] if only is None else [(n, n + 1) for n in chosen]:
                 self._step_share(begin, end, np.zeros((1, 1), np.int64), reset=True)
-        if self.stagger and seed is not None:
+        if self.stagger and (seed is not None or len(chosen) == self.networks):
             for n in chosen:
                 turn = (n // self.copies + 1) * self.copies
                 put(self.records.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
         self.rewards[chosen] = self._unshaped_rewards[chosen] = 0.0
         self.reward_parts[chosen] = self.latencies[chosen] = self.latency_penalties[chosen] = self.dollars[chosen] = 0.0
         self.truncated[chosen] = False
+        self._renew_holds()
 
     def set_controller(self, controller: str, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
         """Let providers (indices within a network; None = all) of networks follow "paper" rules, or "policy": the actions given."""
@@ -329,14 +345,27 @@ class BatchedMarket:
             self._end_warm_up()
             self._has_user_quote = True
             function = self._for_rules(quote.function, QuoteFeatures)
+            saved_state.name_of(quote.function)  # from now on, a saved state may name it
         for n, p in product(
             range(self.networks) if networks is None else networks, range(self.providers) if providers is None else providers
         ):
             index = n * self.providers + p
+            self._has_unplayed_quote |= quote is not self._quotes.get(index) and quote.kind != Kind.FORMULA
             self._quotes[index] = quote
             put(self.records.quoter[index], "weights", quote.all_weights)
             put(self.records.quoter[index], "is_learned", int(quote.is_learned))
             put(self.records.quoter[index], "function", function)
+
+    def hold_engines(self, is_held: list[bool]) -> None:
+        """Keep the limits from releasing some engines, by provider, in this episode and all later ones."""
+        self._is_held[:] = is_held
+        self._renew_holds()
+
+    def _renew_holds(self) -> None:
+        """Each new episode clears them."""
+        if self.scenario.limits.target_attainment:
+            for index in np.flatnonzero(self._is_held).tolist():
+                put(self.records.node[index], "keep_until_s", np.inf)
 
     def write_providers(self, columns: Mapping[str, NDArray[Any]]) -> None:
         """Set fields of all providers' records, each to (networks * providers,) values."""
@@ -396,6 +425,7 @@ class BatchedMarket:
         wrong = self._first_illegal_action(self._masks, flat)
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
+        self._has_unplayed_quote = False
         if self.supervisor:
             flat = self.supervisor(self, flat)
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
@@ -404,6 +434,7 @@ class BatchedMarket:
             self._step_all(flat)
             if self._sizer and self._reserve:
                 self._sizer.size(self.records, self._reserve)
+        self._renew_holds()
         self._warn_of_full_tables()
         if self._watches_caches:
             self._warn_of_full_caches()
@@ -536,42 +567,106 @@ class BatchedMarket:
         return {name: net[name] for name in ("arrived", "answered", "failed")}
 
     def save(self) -> dict[str, NDArray[Any]]:
-        """Copy the whole state, also within an episode, as arrays by name for np.savez."""
-        state = {name: self.as_array(getattr(self.records, name), dtype) for name, dtype in STATE.items()}
-        state["wake"] = np.array(self.records.wake, np.float64)
-        for name in ("observations", "final", "masks", "rewards", "parts"):
-            state[name] = getattr(self, f"_{name}").copy()
-        return state | {"truncated": self.truncated.copy()}
+        """Copy the whole state, also within an episode, as arrays by name for np.savez. It includes what `install` has set."""
+        state = self._copy_tables() | saved_state.write_quotes(self._quotes, self._rewards.size)
+        state |= {name: array.copy() for name, array in self.view_arrays.items()}
+        state |= {"settings": self._settings.copy(), "cost_weights": saved_state.cost_weights(self.scenario)}
+        return state | (self.supervisor.save() if self.supervisor else {})
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
-        """Continue from a saved state of a batch of the same scenario and size.
+        """Continue from a saved state, as a deep copy of its batch would.
 
-        errors   ValueError naming the first array that does not fit
+        The episodes follow this batch's reward and terms. They keep what their reset has drawn or set, such as hardware, demand
+        and a target, and a warning names each such setting that differs here.
+
+        errors   ValueError for a state of another size or decision interval
         """
         self._compile_if_due()
+        differences = saved_state.contradictions(state, self._settings)
+        state = self._fitted(state, differences)
+        if differences:
+            warnings.warn(
+                f"saved state: {saved_state.listed(differences)}; the restored episodes keep what their reset has set, and the "
+                "next ones follow this environment. To compare such settings, reset each environment with the same seed",
+                stacklevel=2,
+            )
+        has_front_door = tables.front_door_of(self.scenario, self.dispatch) is not None
+        self._write_tables(saved_state.with_own_costs(state, self.scenario, has_front_door=has_front_door))
+        if "settings" in state:  # one without them has only the tables
+            self._restore_policies(state)
+            for name, array in self.view_arrays.items():
+                array[...] = state[name] if name in state and state[name].shape == array.shape else 0
+
+    @cached_property
+    def _settings(self) -> NDArray[np.bytes_]:
+        return saved_state.settings_of(self._made_of)
+
+    def _arrays(self) -> State:
+        """The arrays beside the tables, by their names in a saved state."""
+        flat = {name: getattr(self, f"_{name}") for name in ("observations", "final", "masks", "rewards", "parts")}
+        shaped = {name: getattr(self, name) for name in ("truncated", "latencies", "latency_penalties", "dollars")}
+        return flat | shaped | {"unshaped": self._unshaped_rewards, "is_held": self._is_held}
+
+    def _copy_tables(self) -> State:
+        state = {name: self.as_array(getattr(self.records, name), dtype) for name, dtype in _SAVED_TABLES.items()}
+        state["wake"] = np.array(self.records.wake, np.float64)
+        return state | {name: array.copy() for name, array in self._arrays().items()}
+
+    def _write_tables(self, state: State) -> None:
+        with self._timing():
+            for name in _SAVED_TABLES:
+                copy_into(getattr(self.records, name), state[name])
+        self.records.wake[:] = state["wake"] if hasattr(self.records.wake, "dtype") else state["wake"].tolist()
+        for name, array in self._arrays().items():
+            array[:] = state[name]
+        for quoter, share in zip(self.records.quoter, saved_state.understatements(state, self.scenario), strict=True):
+            put(quoter, "understatement", share)
+        if not self.latency_weight or self._reward_function:  # no step would overwrite those of another reward
+            self.latency_penalties[:] = 0.0
+
+    def _fitted(self, state: State, differences: Mapping[str, str]) -> State:
+        """Give a saved state the form of this batch's tables, or raise ValueError."""
         slots = [len(state.get(name, ())) // self.networks for name in ("request", "duel")]
         sized = len(self.records.request) + len(self.records.duel) > self.networks * sum(slots)
         if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
-            self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # saved with fixed tables, as by 0.2.0
-        mine = self.save()
-        state = upgrade_state(state, mine)
-        for name, array in mine.items():
-            if name not in state or state[name].shape != array.shape or state[name].dtype != array.dtype:
-                raise ValueError(
-                    f"saved state: {name} must be {array.dtype} of shape {array.shape}; it is of another scenario, size or version"
-                )
-        with self._timing():
-            for name in STATE:
-                copy_into(getattr(self.records, name), state[name])
-        self.records.wake[:] = state["wake"] if hasattr(self.records.wake, "dtype") else state["wake"].tolist()
-        for name in ("observations", "final", "masks", "rewards", "parts"):
-            getattr(self, f"_{name}")[:] = state[name]
-        self.truncated[:] = state["truncated"]
+            self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # it was saved with fixed tables
+            self._set_quotes(self._quotes)
+        current = self._copy_tables()
+        state = upgrade_state(dict(state), current)
+        if saved_state.has_record(state) and not self._made_of["record"]:
+            state = saved_state.without_record(state)
+        saved_state.check_fit(state, current, self.records, self.scenario, differences)
+        return state
+
+    def _set_quotes(self, quotes: Mapping[int, QuoteFunction]) -> None:
+        """Set quotes by the absolute index of their providers."""
+        for index, quote in list(quotes.items()):
+            self.set_quote(quote, [index % self.providers], [index // self.providers])
+
+    def _restore_policies(self, state: State) -> None:
+        """Restore what `install` sets outside the tables: the quotes, and the supervisor."""
+        quotes = saved_state.changed_quotes(state, self._quotes) if self.terms.quote_peers else {}
+        if self._has_unplayed_quote and any(self._quotes.get(index, QuoteFunction()).kind != Kind.FORMULA for index in quotes):
+            warnings.warn(
+                "saved state: has other quotes than those just installed, and replaces them; "
+                "to continue it with another policy, call install(env) or set_quote after restore",
+                stacklevel=3,
+            )
+        self._set_quotes(quotes)
+        self._has_unplayed_quote = False
+        if not self.scenario.limits.as_trained:
+            return
+        if "supervisor" in state:
+            self.supervisor = self.supervisor or pkgutil.resolve_name(_SUPERVISOR)(self, policies=())
+            self.supervisor.restore(self, state)
+        elif saved_state.from_json(state["settings"]).get("env.limits.as_trained"):  # no policy was installed yet
+            self.supervisor = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
-        return _revive, (self._made_of, self.save(), self._quotes, *([self.supervisor] if self.supervisor else []))
+        attributes = {"view_arrays": self.view_arrays, "_has_unplayed_quote": self._has_unplayed_quote}
+        return _revive, (self._made_of, self._copy_tables(), self._quotes, self.supervisor), attributes
 
     def close(self) -> None:
         """Stop the threads."""
@@ -612,26 +707,10 @@ def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sal
 def _revive(
     made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction] | None = None, supervisor: Any = None
 ) -> BatchedMarket:
-    """Make a batch from its arguments and a saved state."""
+    """Make a batch from its arguments and its tables."""
     batch = BatchedMarket(**made_of)
-    batch.restore(state)
-    for index, quote in (quotes or {}).items():
-        batch.set_quote(quote, [index % batch.providers], [index // batch.providers])
+    batch._write_tables(batch._fitted(state, {}))  # noqa: SLF001 - of this module
+    batch._set_quotes(quotes or {})  # noqa: SLF001
     batch.supervisor = supervisor
     batch.needs_seed = True
     return batch
-
-
-def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, Any]:
-    """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
-    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet", "answers")} | saved
-    for name in state.keys() & current.keys():
-        old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
-        if old.dtype.names and old.dtype != table.dtype and set(old.dtype.names) <= set(table.dtype.names or ()):
-            for field in old.dtype.names:
-                if field == "weights":  # a quote has gained some
-                    table[field][:, : old[field].shape[1]] = old[field]
-                else:
-                    table[field] = old[field]
-            state[name] = table
-    return state

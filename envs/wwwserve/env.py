@@ -183,6 +183,15 @@ A copy of a seeded environment plays the same episodes as the original, and warn
 `reset(seed=s)` also seeds `env.np_random`. Wrappers draw from this generator, and the market does not. SuperSuit's wrappers for
 observations need `mask="info"`, and its `pad_action_space_v0` needs `actions="flat"`.
 
+### Saved states
+
+`env.save()` returns arrays for `np.savez`. After `env.restore(state)`, the environment acts as a deep copy from that moment would,
+with what `install` or `play` had set. To continue with another policy, install it after `restore`. A policy's own memory and draws
+are no part of the state. For a vector environment, save and restore its `batch`.
+
+An environment with other settings applies its own reward and market terms at once. The restored episode keeps what its reset has
+set, such as hardware, demand and a target, and a warning names each such setting that differs.
+
 ### Arguments
 
 ``` python
@@ -288,7 +297,7 @@ from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 
 from wwwserve.conf.files import scenario_for
 from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
-from wwwserve.envs import config_files
+from wwwserve.envs import config_files, saved_state
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
@@ -298,7 +307,7 @@ from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.games import FLEET, game_of
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
-from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.market_config import MarketConfig, put
 
 Thing = TypeVar("Thing")
 ByAgent = dict[str, Thing]
@@ -335,6 +344,7 @@ class MarketView:
     }
     _own_batch: BatchedMarket | None = None  # while another one plays an episode
     selection: Selection | None = None
+    _allows_empty_step = False
 
     def __init__(
         self,
@@ -481,14 +491,67 @@ class MarketView:
 
     def save(self) -> dict[str, NDArray[Any]]:
         """Copy the whole state between two steps of the market: arrays by name, fit for np.savez."""
-        return self.batch.save() | {"view_cycles": np.array(self.cycles)}
+        view: dict[str, Any] = {"agents": len(self.agents), "invalid": self._invalid, "allows_empty_step": self._allows_empty_step}
+        view["random"] = self._wrapper_random.bit_generator.state
+        if self._own_batch:
+            view["lent"] = {
+                "dispatch": self.batch.dispatch,
+                "is_alone": self.batch.scenario.limits != self.own_batch.scenario.limits,
+            }
+        return self.batch.save() | {"view_cycles": np.array(self.cycles), "view": saved_state.as_json(view)}
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
-        """Continue from a saved state of the same scenario; ValueError for another."""
-        cycles = int(state["view_cycles"])
-        self.batch.restore({name: array for name, array in state.items() if name != "view_cycles"})
-        self.cycles, self._seeded = cycles, True
+        """Continue from a saved state, as a deep copy would. Other settings and errors are as in `BatchedMarket.restore`."""
+        state = dict(state)
+        view = saved_state.from_json(state["view"]) if "view" in state else {}
+        batch = self._batch_for(state, view.get("lent"))
+        renderer = self._renderer_for(batch)  # before the batch restores its arrays
+        batch.restore(state)
+        self._switch_to(batch, renderer)
+        if self._own_batch:  # whose next episode follows the restored one
+            for name in ("base_key", "episode"):
+                put(self._own_batch.records.net[0], name, int(state["net"][name][0]))
+        self.cycles = int(state.get("view_cycles", state["net"]["step"][0]))
+        self._seeded = True
+        self._invalid = view.get("invalid", [False] * len(self.possible_agents))
+        self._allows_empty_step = view.get("allows_empty_step", False)
+        if view:
+            self._wrapper_random.bit_generator.state = view["random"]
+        self._resume(view.get("agents", 0))
+
+    def _resume(self, agents_left: int) -> None:
+        """Set the agents of a restored episode; `agents_left` had not taken their last turn."""
         self.agents = [] if self._over() else self.possible_agents[:]
+
+    def _batch_for(self, state: saved_state.State, lent: Mapping[str, Any] | None) -> BatchedMarket:
+        """Choose the batch in which a state continues: the own one, or one such as `wwwserve.play` had lent."""
+        own = self.own_batch
+        if "settings" not in state and saved_state.has_record(state):
+            if len(self.batch.records.log) == 1:
+                warnings.warn(
+                    "saved state: is from play, but lacks its policy's quotes and dispatch; call play(policy, env) before restore",
+                    stacklevel=3,
+                )
+            return self.batch
+        if lent is None:
+            return own
+        scenario = own.scenario.for_policy("local_only") if lent["is_alone"] else own.scenario
+        if self._own_batch and (self.batch.dispatch, self.batch.scenario.limits) == (lent["dispatch"], scenario.limits):
+            return self.batch
+        simulation = config_files.Simulation(env=scenario, market=own.terms)
+        return simulation.batch(dispatch=lent["dispatch"], record=True, autoreset=False, compiled=None)
+
+    def _switch_to(self, batch: BatchedMarket, renderer: Renderer | None) -> None:
+        own = self.own_batch
+        self.batch, self._own_batch = batch, None if batch is own else own
+        if renderer is not self._renderer and self._renderer is not None:
+            self._renderer.close()
+        self._renderer = renderer
+
+    def _renderer_for(self, batch: BatchedMarket) -> Renderer | None:
+        if batch is self.batch or self._renderer is None or self.render_mode is None:
+            return self._renderer
+        return Renderer(batch, self.render_mode)
 
     def _reset(self, seed: int | None, options: dict[str, Any] | None = None) -> None:
         """Start the first episode of a seed; without a seed, the next episode of the current or of a random one.
@@ -508,12 +571,9 @@ class MarketView:
         self._seeded = self._seeded or seed is not None
         if not self._seeded:
             seed = secrets.randbits(31)
-        own, former = self.own_batch, self.batch
-        own.reset(seed, skip_networks=int(episode))
-        self.batch, self._own_batch = (lent, own) if lent else (own, None)
-        if self.batch is not former and self._renderer is not None and self.render_mode is not None:
-            self._renderer.close()
-            self._renderer = Renderer(self.batch, self.render_mode)
+        self.own_batch.reset(seed, skip_networks=int(episode))
+        batch = lent or self.own_batch
+        self._switch_to(batch, self._renderer_for(batch))
         self.cycles = 0
         self._invalid = [False] * len(self.possible_agents)
         self.agents = self.possible_agents[:]
@@ -608,8 +668,6 @@ class MarketView:
 class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore[misc]  # PettingZoo ships no types
     """The parallel API: all providers act at once. docs/environment.md lists the arguments."""
 
-    _allows_empty_step = False
-
     def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[ByAgent[Any], ByAgent[dict[str, Any]]]:
         """Start an episode; returns observations and infos by agent. The option `episode` picks an evaluated one."""
         self._reset(seed, options)
@@ -657,6 +715,7 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
     """The AEC API: providers act in turn; the market advances after the last one. docs/environment.md lists the arguments."""
 
     agent_selection: str
+    _turn = 0
 
     def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> None:
         """Start an episode. The option `episode` picks an evaluated one."""
@@ -710,9 +769,12 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
         over = self._advance(self._chosen)
         self._turn = 0
         self._see()
+        self._pay(is_over=over)
+
+    def _pay(self, *, is_over: bool) -> None:
         self.rewards = dict(zip(self.possible_agents, self.batch.rewards[0].tolist(), strict=True))
         self._cumulative_rewards = self.rewards.copy()
-        if over:
+        if is_over:
             self.truncations = dict.fromkeys(self.possible_agents, True)
 
     def _read(self, agent: str, action: Any) -> list[int]:
@@ -745,10 +807,23 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
             raise RuntimeError(f"save: it is the turn of {self.agent_selection}; save between two steps of the market")
         return super().save()
 
-    def restore(self, state: dict[str, NDArray[Any]]) -> None:
-        """Continue from a saved state of the same scenario; ValueError for another."""
-        super().restore(state)
+    def _resume(self, agents_left: int) -> None:
+        self.agents = self.possible_agents[:]
         self._begin()
+        self._pay(is_over=self._over())
+        while self._over() and len(self.agents) > agents_left:
+            self._was_dead_step(None)
+
+
+class _OrderEnforcingWrapper(OrderEnforcingWrapper):  # type: ignore[misc]  # likewise
+    """PettingZoo's order check, for which `restore` begins an episode as `reset` does."""
+
+    def restore(self, state: dict[str, NDArray[Any]]) -> None:
+        self.env.restore(state)
+        self._has_reset = self._has_updated = True
+
+    def __str__(self) -> str:
+        return str(self.env)
 
 
 def _with_market(arguments: dict[str, Any]) -> dict[str, Any]:
@@ -773,4 +848,4 @@ def raw_env(scenario: Any = "wwwserve", **arguments: Any) -> MarketAECEnv:
 
 def env(scenario: Any = "wwwserve", **arguments: Any) -> AECEnv[str, Any, Any]:
     """Make the AEC environment with PettingZoo's order check; docs/environment.md lists the arguments."""
-    return OrderEnforcingWrapper(MarketAECEnv(scenario, **_with_market(arguments)))
+    return _OrderEnforcingWrapper(MarketAECEnv(scenario, **_with_market(arguments)))

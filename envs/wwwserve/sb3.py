@@ -71,6 +71,8 @@ class MarketVecEnv(VecEnv):
         self._whole_lengths = {market.steps_per_episode for market in markets_of(batch) if market.stagger}
         self._returns = np.zeros(slots)
         self._lengths = np.zeros(slots, np.int64)
+        for market in markets_of(batch)[:1]:
+            market.view_arrays |= {"sb3_returns": self._returns, "sb3_lengths": self._lengths}
         self._actions = np.zeros((slots, *(self.action_space.shape or ())), np.int64)
 
     def reset(self) -> NDArray[np.float32]:

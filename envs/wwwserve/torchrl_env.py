@@ -63,6 +63,7 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         self._is_flat = not self.action_space.shape
         self._is_strict = arguments.get("invalid_action") == "raise"
         self._renderer = Renderer(batch, view.render_mode) if view.render_mode else None
+        self._awaits_seed = batch.view_arrays["torchrl_awaits_seed"] = np.ones(networks, np.bool_)
         self._set_seed(secrets.randbits(31) if seed is None else seed)
         self._make_specs()
 
@@ -94,7 +95,7 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         if seed < 0:
             raise ValueError(f"MarketTorchEnv: seed must be >= 0, got {seed}")
         self._next_seed = seed
-        self._awaits_seed = np.ones(self.batch.networks, np.bool_)
+        self._awaits_seed[:] = True
 
     def _reset(self, tensordict: TensorDictBase | None = None, *, seed: int | None = None) -> TensorDict:
         self._set_seed(seed)

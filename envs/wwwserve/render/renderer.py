@@ -37,6 +37,7 @@ class Renderer:
         self._keep = float(np.exp(-batch.scenario.decision_interval_s / MEMORY_S))
         self._due = np.zeros((2, batch.providers))
         self._rewards = np.zeros(batch.providers)
+        batch.view_arrays |= {"render_due": self._due, "render_rewards": self._rewards}
         self._live: Display | None = None
 
     def __getstate__(self) -> dict[str, Any]:
