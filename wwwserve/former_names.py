@@ -243,6 +243,7 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
     "wwwserve.agents.policies.export": {"CHECKED_ROWS": 10_000},
+    "wwwserve.agents.policies.mixtures": {"QuoteWarning": "types:SimpleNamespace"},  # in pickles of loaded policies
     "wwwserve.agents.policies.serving_setup": {"resolve_setup": _resolve_setup},
     "wwwserve.agents.training.algorithms.league": {"Market": "wwwserve.envs.mixture:TrainingBatch"},
     "wwwserve.agents.training.algorithms.mappo": {

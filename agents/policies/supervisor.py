@@ -101,9 +101,20 @@ class Supervisor:
         state = {"supervisor": np.array(self._description), "supervisor_draws": np.array(json.dumps(draws, default=int).encode())}
         return state | {name: array.copy() for name, array in self._memory().items()}
 
+    def is_in(self, state: Mapping[str, np.ndarray]) -> bool:
+        """Whether a state was saved with the same policies."""
+        return "supervisor" in state and self._description == state["supervisor"].item()
+
+    def forget(self) -> None:
+        """Begin again, as if the policies had just been installed."""
+        self.levels = self.levels.copy()  # callers keep those of earlier steps
+        for array in self._memory().values():
+            array[:] = 0
+        self._left_on[:] = True
+
     def restore(self, market: "BatchedMarket", state: Mapping[str, np.ndarray]) -> None:
         """Continue from a saved state. If that has other policies, their cards and draws stand for them."""
-        if self._description != state["supervisor"].item():
+        if not self.is_in(state):
             parties = [
                 _party(_Absent(name, card), np.array(rows), market, hands_over=hands_over)
                 for name, card, rows, hands_over in json.loads(state["supervisor"].item())

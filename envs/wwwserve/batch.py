@@ -6,7 +6,7 @@ Rewards, observations and masks are written into arrays that stay the same from 
 import inspect
 import pkgutil
 import warnings
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
@@ -37,7 +37,7 @@ from wwwserve.market.payment import Sale
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
-from wwwserve.market.quote_function import Kind, Offer, QuoteError, QuoteFunction, UserFunction, checked_call
+from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
 from wwwserve.reserve_model import LEARNED, load_reserve
@@ -64,7 +64,8 @@ class BatchedMarket:
     dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in market_config.py);
                "front_door" gives a scenario that has no front door one with a node's defaults
     autoreset  start a new episode in the step that ends one; `final_observations` holds the last observations
-    stagger    for training only: shorten the first episodes after a reset evenly, so that the networks are at different times
+    stagger    for training only: shorten the first episodes of a seed evenly, so that the networks are at different times;
+               with `autoreset`, also those after a reset without a seed
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
     threads    threads that share the networks of a step; 1 is fastest unless measured otherwise (benchmarks.simulator)
     compiled   False runs the rules as plain Python, which a debugger can follow: the same results, some hundred times slower;
@@ -101,7 +102,7 @@ class BatchedMarket:
         check(scenario, profiles)
         warn_if_superseded(scenario, terms)
         if stagger and not autoreset and networks > copies:
-            warn_once("Batch: stagger=True shortens the first episodes after a reset; to evaluate a policy, leave it out")
+            warn_once("Batch: stagger=True shortens the first episodes of a seed; to evaluate a policy, leave it out")
         front_door = tables.front_door_of(scenario, dispatch)
         if front_door and not terms.elastic:
             raise ConfigError("market.elastic: must be 1 for a front door and its policies, got 0; use market=elastic")
@@ -131,7 +132,9 @@ class BatchedMarket:
         self.needs_seed = False  # and not seeded since
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
-        self._has_unplayed_quote = False
+        self._installed = frozenset[int]()  # providers whose quote the caller has set, and no saved state
+        self._unplayed = frozenset[int]()  # of those, the ones set since the latest step
+        self._pinned = frozenset[int]()  # and the ones set right before a `restore`, which no state replaces
         self.view_arrays: State = {}  # what interfaces and renderers remember between steps; `restore` overwrites them in place
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve or LEARNED)
         if scenario.limits.as_trained:
@@ -316,7 +319,7 @@ class BatchedMarket:
         with self._timing():
             for begin, end in [(0, self.networks)] if only is None else [(n, n + 1) for n in chosen]:
                 self._step_share(begin, end, np.zeros((1, 1), np.int64), reset=True)
-        if self.stagger and (seed is not None or len(chosen) == self.networks):
+        if self.stagger and (seed is not None or (self.autoreset and len(chosen) == self.networks)):
             for n in chosen:
                 turn = (n // self.copies + 1) * self.copies
                 put(self.records.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
@@ -338,6 +341,16 @@ class BatchedMarket:
 
         errors   ConfigError for a user's function that cannot be compiled, or in a market without quotes
         """
+        pairs = product(
+            range(self.networks) if networks is None else networks, range(self.providers) if providers is None else providers
+        )
+        indices = {n * self.providers + p for n, p in pairs}
+        self._write_quote(quote, indices)
+        self._installed |= indices
+        self._unplayed |= indices
+        self._pinned -= indices
+
+    def _write_quote(self, quote: QuoteFunction, indices: Iterable[int]) -> None:
         function: Any = 0
         if quote.function is not None:
             if self.terms.quote_peers == 0:
@@ -346,11 +359,7 @@ class BatchedMarket:
             self._has_user_quote = True
             function = self._for_rules(quote.function, QuoteFeatures)
             saved_state.name_of(quote.function)  # from now on, a saved state may name it
-        for n, p in product(
-            range(self.networks) if networks is None else networks, range(self.providers) if providers is None else providers
-        ):
-            index = n * self.providers + p
-            self._has_unplayed_quote |= quote is not self._quotes.get(index) and quote.kind != Kind.FORMULA
+        for index in indices:
             self._quotes[index] = quote
             put(self.records.quoter[index], "weights", quote.all_weights)
             put(self.records.quoter[index], "is_learned", int(quote.is_learned))
@@ -425,7 +434,7 @@ class BatchedMarket:
         wrong = self._first_illegal_action(self._masks, flat)
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
-        self._has_unplayed_quote = False
+        self._unplayed = frozenset()
         if self.supervisor:
             flat = self.supervisor(self, flat)
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
@@ -578,11 +587,15 @@ class BatchedMarket:
 
         The episodes follow this batch's reward and terms. They keep what their reset has drawn or set, such as hardware, demand
         and a target, and a warning names each such setting that differs here.
+        An installed policy stays if the state has none, or if it was installed right before a `restore`.
 
-        errors   ValueError for a state of another size or decision interval
+        errors   ValueError for a state of another size, or from within episodes of another decision interval
         """
         self._compile_if_due()
         differences = saved_state.contradictions(state, self._settings)
+        if saved_state.INTERVAL in differences and saved_state.is_between_episodes(state):
+            del differences[saved_state.INTERVAL]
+            state = saved_state.with_own_interval(state, self.scenario)
         state = self._fitted(state, differences)
         if differences:
             warnings.warn(
@@ -639,24 +652,36 @@ class BatchedMarket:
         return state
 
     def _set_quotes(self, quotes: Mapping[int, QuoteFunction]) -> None:
-        """Set quotes by the absolute index of their providers."""
+        """Write quotes by the absolute index of their providers."""
         for index, quote in list(quotes.items()):
-            self.set_quote(quote, [index % self.providers], [index // self.providers])
+            self._write_quote(quote, [index])
 
     def _restore_policies(self, state: State) -> None:
         """Restore what `install` sets outside the tables: the quotes, and the supervisor."""
+        self._pinned |= self._unplayed
+        staying = self._pinned | self._installed.intersection(np.flatnonzero(~state["has_quote"]).tolist())
         quotes = saved_state.changed_quotes(state, self._quotes) if self.terms.quote_peers else {}
-        if self._has_unplayed_quote and any(self._quotes.get(index, QuoteFunction()).kind != Kind.FORMULA for index in quotes):
+        keeps_supervisor = bool(staying and self.supervisor and not self.supervisor.is_in(state))
+        if keeps_supervisor or staying & quotes.keys():
             warnings.warn(
-                "saved state: has other quotes than those just installed, and replaces them; "
-                "to continue it with another policy, call install(env) or set_quote after restore",
+                "saved state: was not saved with the installed policy, which stays; to continue as it was saved, restore it in a "
+                "new environment, or call install(env) of its own policy",
+                stacklevel=3,
+            )
+        quotes = {index: quote for index, quote in quotes.items() if index not in staying}
+        if self._installed & quotes.keys():
+            warnings.warn(
+                "saved state: has other quotes than the installed policy, and replaces them; to continue it with that policy, "
+                "call install(env) or set_quote again",
                 stacklevel=3,
             )
         self._set_quotes(quotes)
-        self._has_unplayed_quote = False
+        self._installed = self._installed.difference(quotes)
         if not self.scenario.limits.as_trained:
             return
-        if "supervisor" in state:
+        if keeps_supervisor:
+            self.supervisor.forget()
+        elif "supervisor" in state:
             self.supervisor = self.supervisor or pkgutil.resolve_name(_SUPERVISOR)(self, policies=())
             self.supervisor.restore(self, state)
         elif saved_state.from_json(state["settings"]).get("env.limits.as_trained"):  # no policy was installed yet
@@ -665,7 +690,7 @@ class BatchedMarket:
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
-        attributes = {"view_arrays": self.view_arrays, "_has_unplayed_quote": self._has_unplayed_quote}
+        attributes = {name: getattr(self, name) for name in ("view_arrays", "_installed", "_unplayed", "_pinned")}
         return _revive, (self._made_of, self._copy_tables(), self._quotes, self.supervisor), attributes
 
     def close(self) -> None:
@@ -711,6 +736,7 @@ def _revive(
     batch = BatchedMarket(**made_of)
     batch._write_tables(batch._fitted(state, {}))  # noqa: SLF001 - of this module
     batch._set_quotes(quotes or {})  # noqa: SLF001
+    batch._installed = frozenset(quotes or ())  # noqa: SLF001 - older pickles do not say
     batch.supervisor = supervisor
     batch.needs_seed = True
     return batch

@@ -186,11 +186,15 @@ observations need `mask="info"`, and its `pad_action_space_v0` needs `actions="f
 ### Saved states
 
 `env.save()` returns arrays for `np.savez`. After `env.restore(state)`, the environment acts as a deep copy from that moment would,
-with what `install` or `play` had set. To continue with another policy, install it after `restore`. A policy's own memory and draws
-are no part of the state. For a vector environment, save and restore its `batch`.
+with what `install` or `play` had set. A policy's own memory and draws are no part of the state, nor is `env.np_random`. For a
+vector environment, save and restore its `batch`.
+
+To continue with another policy, install it after `restore`. One that you install right before a `restore` stays until you install
+another. An installed policy also stays if the state has none. A warning says which applies whenever the two differ.
 
 An environment with other settings applies its own reward and market terms at once. The restored episode keeps what its reset has
-set, such as hardware, demand and a target, and a warning names each such setting that differs.
+set, such as hardware, demand and a target, and a warning names each such setting that differs. Another decision interval
+needs a state from the start or the end of an episode.
 
 ### Arguments
 
@@ -492,7 +496,6 @@ class MarketView:
     def save(self) -> dict[str, NDArray[Any]]:
         """Copy the whole state between two steps of the market: arrays by name, fit for np.savez."""
         view: dict[str, Any] = {"agents": len(self.agents), "invalid": self._invalid, "allows_empty_step": self._allows_empty_step}
-        view["random"] = self._wrapper_random.bit_generator.state
         if self._own_batch:
             view["lent"] = {
                 "dispatch": self.batch.dispatch,
@@ -515,8 +518,6 @@ class MarketView:
         self._seeded = True
         self._invalid = view.get("invalid", [False] * len(self.possible_agents))
         self._allows_empty_step = view.get("allows_empty_step", False)
-        if view:
-            self._wrapper_random.bit_generator.state = view["random"]
         self._resume(view.get("agents", 0))
 
     def _resume(self, agents_left: int) -> None:

@@ -23,6 +23,7 @@ from wwwserve.market.rng import uniform
 
 State = dict[str, NDArray[Any]]
 
+INTERVAL = "env.decision_interval_s"
 _FOLLOWED = (
     *(f"env.{key}" for key in ("name", "superseded_by", "tick_s", "mix_s", "max_*", "*_slots", "length_*", "reward.*")),
     *(f"env.{key}" for key in ("delay_s.*.*", "low_effort*", "buyers*")),
@@ -139,7 +140,7 @@ def check_fit(state: State, current: State, world: World, scenario: Scenario, di
             raise ValueError(
                 f"saved state: {name} must be {kind} of shape {array.shape}; it is of another scenario, size or version{way_out}"
             )
-    if differences and ("env.decision_interval_s" in differences or _points_outside(state, world, scenario)):
+    if differences and (INTERVAL in differences or _points_outside(state, world, scenario)):
         raise ValueError(f"saved state: its episodes cannot continue under these settings{way_out}")
 
 
@@ -153,6 +154,19 @@ def _points_outside(state: State, world: World, scenario: Scenario) -> bool:
         or max(state["driver"]["kind"].max(), state["request"]["workload"].max()) >= len(scenario.workloads)
         or state["node"]["region"].max() >= len(scenario.delay_s)
     )
+
+
+def is_between_episodes(state: State) -> bool:
+    """Whether each episode has not begun or is over. The clock of a running one counts steps, so it needs its interval."""
+    return bool(((state["net"]["step"] == 0) | state["truncated"]).all())
+
+
+def with_own_interval(state: State, scenario: Scenario) -> State:
+    """Count the same times in steps of a scenario's decision interval."""
+    net, ratio = state["net"], from_json(state["settings"])[INTERVAL] / scenario.decision_interval_s
+    for name in "step", "end_step":
+        net = _with_field(net, name, np.minimum(np.ceil(np.round(net[name] * ratio, 6)), scenario.steps))
+    return state | {"net": net}
 
 
 def cost_weights(scenario: Scenario) -> NDArray[np.float64]:
@@ -239,12 +253,13 @@ def name_of(function: UserQuote | None) -> str:
 def write_quotes(quotes: Mapping[int, QuoteFunction], providers: int) -> State:
     """Store quotes by the absolute index of their providers."""
     weights, is_learned = np.zeros((providers, len(ALL_WEIGHT_NAMES))), np.zeros(providers, np.bool_)
-    names = [""] * providers
+    names = [b""] * providers
     for index, quote in quotes.items():
         weights[index, : len(quote.weights)] = quote.weights
         is_learned[index] = quote.is_learned
-        names[index] = name_of(quote.function)
-    return {"quote_weights": weights, "quote_is_learned": is_learned, "quote_function": np.array(names)}
+        names[index] = name_of(quote.function).encode()  # HDF5 cannot store NumPy's strings
+    has_quote = np.isin(np.arange(providers), list(quotes))
+    return {"has_quote": has_quote, "quote_weights": weights, "quote_is_learned": is_learned, "quote_function": np.array(names)}
 
 
 def changed_quotes(state: State, own: Mapping[int, QuoteFunction]) -> dict[int, QuoteFunction]:
@@ -255,7 +270,7 @@ def changed_quotes(state: State, own: Mapping[int, QuoteFunction]) -> dict[int, 
     differs |= (is_learned != current["quote_is_learned"]) | (names != current["quote_function"])
     quotes = {}
     for index in np.flatnonzero(differs).tolist():
-        name = str(names[index])
+        name = names[index].decode()
         if name and name not in _FUNCTIONS:
             warnings.warn(
                 f"saved state: has the quote function {name}, which this process has not installed, so providers keep their "

@@ -2,6 +2,7 @@
 
 import copy
 import io
+import pickle
 import threading
 import warnings
 from dataclasses import replace
@@ -51,7 +52,7 @@ def levels(random, *shape):
 def turn_of_parallel(env, random):
     if not env.agents:
         return env.reset()
-    return env.step(dict(zip(env.agents, levels(random, 3), strict=True))), env.render(), env.np_random.random()
+    return env.step(dict(zip(env.agents, levels(random, 3), strict=True))), env.render()
 
 
 def turn_of_aec(env, random):
@@ -116,6 +117,7 @@ def repr_of(value):
         return repr(value)
 
 
+@pytest.mark.filterwarnings("ignore:saved state. has other quotes")
 @pytest.mark.parametrize("draw", range(3))
 @pytest.mark.parametrize("interface", INTERFACES)
 def test_a_restored_environment_acts_as_a_deep_copy(interface, draw):
@@ -129,11 +131,61 @@ def test_a_restored_environment_acts_as_a_deep_copy(interface, draw):
     state = stored(holder(env).save())
     expected = line(turn, copy.deepcopy(env), 1, 10)
     assert line(turn, env, 1, 10) == expected
-    wwwserve.load("ppo_provider_v4" if name == "ppo_router" else "ppo_router").install(env)
+    if name:
+        wwwserve.load("ppo_provider_v4" if name == "ppo_router" else "ppo_router").install(env)
     line(turn, env, 2, 5)
     for restored in env, make(settings, 99):
         holder(restored).restore(state)
         assert line(turn, restored, 1, 10) == expected
+
+
+@pytest.mark.parametrize(
+    ("saved", "installed", "steps"), [(None, "ppo_router", 0), (None, "ppo_router", 2), ("ppo_router", "pricing_rule", 0)]
+)
+def test_a_policy_stays_if_the_state_has_none_or_it_was_installed_for_the_restore(saved, installed, steps):
+    env = started(made(overrides={"env.limits.as_trained": True}), 0)
+    if saved:
+        wwwserve.load(saved).install(env)
+    line(turn_of_parallel, env, 0, 1)
+    state = env.save()
+    wwwserve.load(installed).install(env)
+    twin = copy.deepcopy(env)
+    expected = line(turn_of_parallel, twin, 1, 4), twin.batch.supervisor.shares(1)
+    line(turn_of_parallel, env, 2, steps)
+    for _ in range(2):
+        with pytest.warns(UserWarning, match="the installed policy, which stays"):
+            env.restore(state)
+        assert (line(turn_of_parallel, env, 1, 4), env.batch.supervisor.shares(1)) == expected
+
+
+def test_a_state_without_a_policy_removes_that_of_an_earlier_state():
+    env, routed = (started(made(overrides={"env.limits.as_trained": True}), 0) for _ in range(2))
+    wwwserve.load("ppo_router").install(routed)
+    state, expected = env.save(), line(turn_of_parallel, env, 1, 4)
+    env.restore(routed.save())
+    env.restore(state)
+    assert (line(turn_of_parallel, env, 1, 4), env.batch.supervisor) == (expected, None)
+
+
+def test_rollouts_from_one_state_draw_on_from_np_random():
+    env, twin = (started(made(), 0) for _ in range(2))
+    state = env.save()
+    for expected in twin.np_random.random(2):
+        env.restore(state)
+        assert env.np_random.random() == expected
+
+
+def test_a_state_has_no_unicode_array_which_hdf5_would_refuse():
+    assert "U" not in {array.dtype.kind for array in started(made(), 0).save().values()}
+
+
+@pytest.mark.parametrize("steps", [0, 8])
+def test_a_state_between_episodes_continues_under_another_interval(steps):
+    saved, own, env = started(made(), 0), started(made(decision_interval_s=10), 0), made(decision_interval_s=10)
+    line(turn_of_parallel, saved, 0, steps)
+    line(turn_of_parallel, own, 0, 2 * steps)
+    env.restore(saved.save())
+    assert line(turn_of_parallel, env, 1, 17) == line(turn_of_parallel, own, 1, 17)
 
 
 def test_a_handover_returns_to_its_saved_moment_and_leaves_the_policy_alone():
@@ -240,7 +292,8 @@ def test_a_state_tells_quote_functions_of_one_name_apart_and_names_an_unknown_on
     batch.set_quote(scaled(1.0))
     state, expected = batch.save(), line(turn_of_batch, batch, 0, 2)
     batch.set_quote(scaled(9.0))
-    with pytest.warns(UserWarning, match="other quotes than those just installed"):
+    line(turn_of_batch, batch, 0, 1)
+    with pytest.warns(UserWarning, match="other quotes than the installed policy, and replaces them"):
         batch.restore(state)
     assert line(turn_of_batch, batch, 0, 2) == expected
     monkeypatch.setattr(saved_state, "_FUNCTIONS", {})
@@ -266,6 +319,20 @@ def test_a_reset_without_a_seed_staggers_all_networks_but_not_a_part_of_them():
     assert batch.world.net["end_step"].tolist() == [4, 8]
     batch.reset(only=np.array([True, False]))
     assert batch.world.net["end_step"].tolist() == [8, 8]
+
+
+def test_without_autoreset_only_the_first_episodes_of_a_seed_are_staggered():
+    env = made().batch
+    batch = wwwserve.Simulation(env=env.scenario, market=env.terms).batch(networks=2, stagger=True, autoreset=False)
+    assert batch.world.net["end_step"].tolist() == [4, 8]
+    batch.reset()
+    assert batch.world.net["end_step"].tolist() == [8, 8]
+
+
+def test_a_pickled_policy_with_a_former_note_on_its_quote_opens():
+    with pytest.warns(DeprecationWarning):
+        note = pickle.loads(b"\x80\x02cwwwserve.agents.policies.mixtures\nQuoteWarning\n)\x81}Vname\nVmine\nsb.")
+    assert note.name == "mine"
 
 
 def test_the_engines_of_always_on_stay_exempt_from_release_in_later_episodes():
