@@ -188,6 +188,14 @@ def test_the_imports_of_a_first_call_draw_no_random_number() -> None:
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
+@pytest.mark.e2e
+def test_a_first_export_sets_no_variable(tmp_path: Path) -> None:
+    program = "import os, torch; from wwwserve import export; before = dict(os.environ); export(torch.nn.Linear(106, 20), 'mine')"
+    variables = {name: value for name, value in os.environ.items() if name != "TORCHINDUCTOR_CACHE_DIR"}
+    check = "assert dict(os.environ) == before and 'TORCHINDUCTOR_CACHE_DIR' not in before"
+    subprocess.run([sys.executable, "-c", f"{program}; {check}"], check=True, cwd=tmp_path, env=variables)
+
+
 def test_of_runs_that_overlap_the_last_restores_the_callers_generators() -> None:
     first, second = process_state.borrowed(), process_state.borrowed()
     before = random.getstate()

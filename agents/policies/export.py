@@ -83,6 +83,8 @@ TOLERANCE = 1e-5
 LOG_PROB_TOLERANCE = 1e-4
 """The same for the log-probability of an action, which sums the errors of all heads."""
 DEFAULT_INTERVAL_S = 20.0
+_TORCH_CACHE = "TORCHINDUCTOR_CACHE_DIR"
+"""torch sets it when it loads its exporter."""
 _RECURRENT_RULE = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
 _SERVABLE = 'train in an environment with mask="info", and without wrappers that change observations'
 
@@ -440,6 +442,7 @@ def to_onnx(actor: torch.nn.Module) -> bytes:
     widths = [SIZE_BY_VERSION[version_of(actor)], *filter(None, [getattr(actor, "memory_size", 0)])]
     logger = logging.getLogger("torch.onnx")
     level = logger.level
+    had_cache = _TORCH_CACHE in os.environ
     logger.setLevel(logging.ERROR)  # it warns that torchvision is not there
     try:
         with warnings.catch_warnings(), redirect_stderr(io.StringIO()):  # on a failure, torch prints its graph
@@ -456,6 +459,8 @@ def to_onnx(actor: torch.nn.Module) -> bytes:
             )
     finally:
         logger.setLevel(level)
+        if not had_cache:
+            os.environ.pop(_TORCH_CACHE, None)
     assert program is not None, "it is returned where no file is named"
     model = program.model_proto
     _strip(model)
@@ -483,7 +488,7 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
 def _copy_actor(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     if isinstance(policy, SB3Policy | Network):
         _check_observations(policy, name)
-    elif isinstance(policy, BasePolicy):
+    elif isinstance(policy, BasePolicy) and isinstance(policy.action_space, Box):
         raise PolicyError(f"{name}: must have an actor or a Q-network, got {type(policy).__name__}; train with PPO or DQN")
     if isinstance(policy, SB3Policy):
         policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)

@@ -14,11 +14,12 @@ import numpy as np
 import pytest
 import torch
 import yaml
-from gymnasium.spaces import Discrete
+from gymnasium.spaces import Box, Discrete
 from sb3_contrib import QRDQN, MaskablePPO
 from stable_baselines3 import A2C, DQN, PPO
+from stable_baselines3.common.torch_layers import FlattenExtractor
 from stable_baselines3.common.vec_env import VecEnvWrapper, VecNormalize
-from stable_baselines3.dqn.policies import DQNPolicy
+from stable_baselines3.dqn.policies import DQNPolicy, QNetwork
 
 import wwwserve
 from tests.serve import serve
@@ -276,3 +277,11 @@ def test_a_node_of_0_14_0_refuses_it_with_a_message(joint: Path, tmp_path: Path)
         command, cwd=source, env=revisions.environment(source), capture_output=True, text=True, timeout=120, check=False
     )
     assert done.returncode and "format is 2, this build needs 1;" in done.stderr and "Traceback" not in done.stderr
+
+
+def test_any_policy_class_of_sb3_that_gives_the_logits_of_each_head_is_an_actor(tmp_path: Path) -> None:
+    seen = Box(0, 1, (106,))
+    network = QNetwork(seen, Discrete(20), FlattenExtractor(seen), 106)
+    exported = OnnxPolicy(export(network, tmp_path / "own"))
+    assert exported.flat is None
+    assert np.allclose(exported.logits(SEEN[:1]), network(torch.tensor(SEEN[:1])).detach(), atol=1e-5)
