@@ -90,7 +90,8 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         ).run()
         error = best_error(job.attempts) if job.attempt.failure else None
         if bucket:
-            used = job.prompt_tokens + job.tokens
+            is_uncounted = job.is_answered and not job.prompt_tokens  # a stream without `usage` costs what it has reserved
+            used = 0 if is_uncounted else job.prompt_tokens + job.tokens
             bucket.give_back(reserved if error and not response.started else reserved - (used or reserved))
         if error:
             _send_error(job, response, error)
@@ -120,13 +121,16 @@ async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: R
             job.engines_id = header_of(headers, b"x-request-id")
             if status >= 400:
                 record_error(job, engine, status, (status, headers, await reply.body(sys.maxsize)))
-            elif is_streamed(headers) and runs_model:
+            elif is_streamed(headers) and runs_model and engine.acts_as_vllm:  # other engines may frame these routes in any way
                 sink = ClientWriter(response, job, handler.node_id, handler.now)
+                job.keep_alive = sink.keep_alive
                 await read_answer(reply, job, sink, handler.now, ALL_USAGE, engine)
             elif is_streamed(headers):
                 attempt.is_answered = True
                 response.start(status, headers)
                 async for chunk in reply:
+                    if runs_model and has_aborted_choice(job.path, chunk):
+                        raise AnswerAborted
                     await response.write(chunk)
                 response.end()
             else:

@@ -18,6 +18,7 @@ import orjson
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import answer_text
 from live_bridge.engine.client import EngineClient
+from live_bridge.execution.aborts import AnswerAborted, has_aborted_choice
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import read_object
 from live_bridge.http.types import HttpError
@@ -93,7 +94,7 @@ class ModelAudits:
                     self._record(peer, await self._verdict(path, read_object(body), answer))
         except (HttpError, ValueError, LookupError, TypeError) as error:
             self._record(peer, "inconclusive")
-            if not self._has_warned:
+            if not (self._has_warned or isinstance(error, AnswerAborted)):
                 self._has_warned = True
                 self._tell(f"audits.share: no score from the engine ({type(error).__name__}); audits need vLLM's prompt_logprobs")
         finally:
@@ -128,6 +129,8 @@ class ModelAudits:
         status, body = await self._engine.post(path, orjson.dumps(request))
         if status != 200:
             raise HttpError(f"{path}: status {status}")
+        if has_aborted_choice(path, body):
+            raise AnswerAborted
         return body
 
     def _record(self, peer: str, verdict: str) -> None:

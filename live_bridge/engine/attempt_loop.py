@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
-from live_bridge.execution.attempt import Attempt, Executor, Failure, is_proxy_error
+from live_bridge.execution.attempt import PROXY_STATUSES, Attempt, Executor, Failure
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import has_remote_media, uses_optional_feature
 from live_bridge.execution.retry import Action, Candidates, RequestTraits, RetryBudget, Step, next_step
@@ -44,10 +44,10 @@ class AttemptLoop:
 
     async def _look_behind_proxy(self, attempt: Attempt) -> None:
         """A proxy also answers so if it limits the rate, or if this very request has crashed the engine."""
-        if isinstance(attempt.executor, int) and attempt.response and is_proxy_error(attempt.response[0], attempt.response[2]):
+        is_suspect = attempt.failure is Failure.ERROR and attempt.response and attempt.response[0] in PROXY_STATUSES
+        if is_suspect and isinstance(attempt.executor, int):
             engine = self.pool.monitors[attempt.executor]
-            await engine.poll()
-            if engine.is_absent:
+            if await engine.is_cut_off():
                 attempt.fail(Failure.ERROR, f"engine: {engine.error}")
                 attempt.is_alive = False
 

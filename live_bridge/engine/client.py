@@ -16,6 +16,7 @@ from live_bridge.engine.answers import read_answer
 from live_bridge.engine.attempt_loop import AttemptLoop
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.aborts import has_aborted_choice
 from live_bridge.execution.answer_events import error_in
 from live_bridge.execution.attempt import Attempt, Failure, failure_of
 from live_bridge.execution.canary import short_canary, similar_canary
@@ -281,7 +282,7 @@ class EngineClient:
         if status < 400:
             error = next(filter(None, map(error_in, _EVENT_DATA.findall(answer) or [answer])), None)
             if error is None:
-                return True
+                return not has_aborted_choice(job.path, answer)
             status = error.status
         return None if failure_of(status) is Failure.INVALID else False
 

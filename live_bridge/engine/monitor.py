@@ -152,6 +152,7 @@ class EngineMonitor:
         self._failed_s = -math.inf
         self._health_status, self._health_asked_s = 200, clock.now()
         self._is_gone = False  # for certain, and not only silent
+        self._has_proxy = False  # one has answered in its place
         self._was_alive = True  # as last logged
         self._wake = asyncio.Event()
         self._reserved_tokens, self._turn, self._freed = 0, asyncio.Lock(), asyncio.Event()
@@ -181,7 +182,8 @@ class EngineMonitor:
     @property
     def acts_as_vllm(self) -> bool:
         """Whether an answer without a finish reason is an aborted one. Other servers export vLLM's metrics too."""
-        return self.adapter.kind == "vllm" and not self.omits_finish_reasons
+        is_routed = self.adapter.kind == "openai" and any(entry.get("owned_by") == "vllm" for entry in self.models.values())
+        return (self.adapter.kind in ("vllm", "paced") or is_routed) and not self.omits_finish_reasons
 
     def _use(self, adapter: Adapter) -> None:
         self.adapter = adapter
@@ -259,6 +261,11 @@ class EngineMonitor:
     def alive(self) -> bool:
         """Return whether the engine has served of late, with or without valid metrics: one slow probe does not count."""
         return not self._is_gone and self._clock.now() - self.answered_s <= self.stale_s
+
+    @property
+    def may_finish(self) -> bool:
+        """Whether its running requests may still be answered: a proxy at its limit refuses only new ones."""
+        return self.alive or (self._has_proxy and self._clock.now() - self.answered_s <= self.stale_s)
 
     def heard(self) -> None:
         """Record that the engine has just sent tokens, so it is up, even without metrics."""
@@ -393,7 +400,7 @@ class EngineMonitor:
         if self._is_idle and self._load and self._health and (await self.ask(self._health))[0] == 200:
             self._load = self._load._replace(read_s=asked_s)
             return self._note_ok()
-        trusts_health = True
+        trusts_health, status = True, 0
         try:
             if self._is_unknown:
                 await self._detect()
@@ -410,7 +417,7 @@ class EngineMonitor:
         except OSError as error:
             self._failed("timeout" if isinstance(error, TimeoutError) else "unreachable", self._no_answer(error))
         health = (await self.ask(self._health))[0] if self._health else 404
-        if health in PROXY_STATUSES:  # an engine that loads or has failed gives 503 too
+        if PROXY_STATUSES & {status, health}:  # an engine that loads or has failed gives 503 too
             await self._ask_models()
         if health >= 500:
             self.error = self.error or f"{self._health}: answers {health}"
@@ -437,8 +444,20 @@ class EngineMonitor:
         url = self.root + self.adapter.models_path
         status, body = await self.ask(url)
         if is_proxy_error(status, body):
+            self._has_proxy = True
             raise ConnectFailed(f"{url}: a proxy answers {status}, so it cannot reach the engine")
         return status, body
+
+    async def is_cut_off(self) -> bool:
+        """After a request has got 502 or 503, probe. A proxy may word its 503 like an engine, but then for the models too."""
+        await self.poll()
+        if self.serves or self.is_absent or self.is_silent:
+            return self.is_absent
+        with suppress(OSError):
+            if (await self._ask_models())[0] in PROXY_STATUSES:
+                self._has_proxy = True
+                self.gone()
+        return self._is_gone
 
     async def _lists_models(self) -> bool | None:
         url, serves = self.root + self.adapter.models_path, False

@@ -133,7 +133,7 @@ class EnginePool:
         elsewhere = elsewhere or self.healthy
         for engine in self.monitors:
             has_spoken = engine.has_spoken()
-            for job, execution in () if engine.alive or has_spoken else engine.executions.items():
+            for job, execution in () if engine.may_finish or has_spoken else engine.executions.items():
                 if not job.is_answered and (elsewhere or job.sink is None):  # a peer's: the peer finds somebody
                     execution.recall()
 

@@ -3,7 +3,8 @@
 import re
 from typing import Any
 
-from live_bridge.execution.request import EMBEDDINGS, MESSAGES, RESPONSES, TOKENIZING
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import EMBEDDINGS, MESSAGES, RESPONSES, TOKENIZING, read_object
 from live_bridge.http.types import HttpError
 
 _ABORTED_CHOICE = re.compile(rb'"finish_reason": ?"abort"')
@@ -27,6 +28,15 @@ def abort_marker(path: str) -> bytes:
 def has_aborted_choice(path: str, text: bytes) -> bool:
     """Read an answer or an event without parsing it."""
     return path not in _WITHOUT_CHOICES and _ABORTED_CHOICE.search(text) is not None
+
+
+def lacks_choice(job: InFlightRequest) -> bool:
+    """In a stream of /v1/completions, vLLM sends nothing for a choice that it aborts before its first token."""
+    if job.path != "/v1/completions" or not 0 < job.attempt.ended_choices < job.facts.choices:
+        return False
+    prompt = read_object(job.body).get("prompt")  # a client can inflate `facts.choices` by fields that vLLM ignores
+    prompts = len(prompt) if isinstance(prompt, list) and all(isinstance(one, str | list) for one in prompt) else 1
+    return job.attempt.ended_choices < prompts * job.samples
 
 
 def is_aborted(content: Any, *, is_vllm: bool, has_output: bool = False) -> bool:

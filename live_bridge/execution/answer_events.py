@@ -13,7 +13,7 @@ from typing import Any
 import orjson
 
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.execution.aborts import AnswerAborted, abort_marker, has_aborted_choice, is_aborted
+from live_bridge.execution.aborts import AnswerAborted, abort_marker, has_aborted_choice, is_aborted, lacks_choice
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
@@ -169,7 +169,8 @@ class AnswerEvents:
         """Return whether a chunk is one event amid a sound answer, so that `count` is all that it needs."""
         is_one = not self._rest and chunk.find(b"\n\n") + 2 == len(chunk) > 1
         is_sound = chunk.find(b"error") < 0 and chunk.find(self._abort_marker) < 0
-        return is_one and is_sound and self.began and self._job.keep is None and not (self._open and self._attempt.ended_choices)
+        may_lack_choice = self._attempt.ended_choices and (self._open or self._attempt.ended_choices < self._job.facts.choices)
+        return is_one and is_sound and self.began and self._job.keep is None and not may_lack_choice
 
     def finish(self) -> bytes:
         """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
@@ -240,7 +241,7 @@ class AnswerEvents:
         path = self._job.path
         if self._abort_marker not in event:
             lacks_reason = self._open and self._attempt.ended_choices if has_begun else not self._attempt.tokens
-            return bool(self._is_vllm and lacks_reason and event.startswith(_DONE))
+            return bool(self._is_vllm and event.startswith(_DONE) and (lacks_reason or lacks_choice(self._job)))
         if path in (RESPONSES, MESSAGES) and len(event) <= _PARSED_BYTES:
             return is_aborted(parse_json_or_none(_content(event)), is_vllm=self._is_vllm, has_output=has_begun)
         return has_aborted_choice(path, event)

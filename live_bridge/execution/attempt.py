@@ -120,5 +120,5 @@ def failure_of(status: int) -> Failure:
 
 
 def is_proxy_error(status: int, body: bytes) -> bool:
-    """Return whether a response looks like that of a proxy which cannot reach its server. Engines report errors as JSON."""
-    return status in PROXY_STATUSES and not _API_ERROR.match(body)
+    """Return whether a response looks like that of a proxy which cannot reach its server. An engine's own 503 is JSON."""
+    return status == 502 or (status == 503 and not _API_ERROR.match(body))

@@ -1,21 +1,26 @@
 """A node while the programs around it stop and start: engines that abort answers, proxies before them, and its own drain."""
 
+import asyncio
 import json
+from hashlib import sha256
 from itertools import product
 
 import pytest
 
+from live_bridge.engine.adapters import ADAPTERS
+from live_bridge.execution import answer_events
 from live_bridge.execution.aborts import AnswerAborted
 from live_bridge.execution.answer_events import AnswerEvents, check_whole
 from live_bridge.execution.attempt import is_proxy_error
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RequestInfo
 from tests.live_bridge.api.sites import CHAT, MESSAGES, RESPONSES, TEXT, buyer_and_seller, events_of, site, until
-from tests.live_bridge.real_nodes import EVENTS, JSON, status
+from tests.live_bridge.real_nodes import EVENTS, JSON, PATIENCE_S, status
 
 DONE = b"data: [DONE]\n\n"
 BATCH = f"{CHAT}/batch"
 PAGE = b"<html><h1>502 Bad Gateway</h1></html>"
+ERROR = b'{"error": {"message": "no upstream"}}'
 
 
 def sse(*contents):
@@ -78,10 +83,20 @@ def aborting(own, *, is_late=False, times=1):
         engine.script = answer
 
 
-async def post(own, path=CHAT, *, stream=False):
+def streaming(*chunks):
+    async def answer(request, response):
+        response.start(200, EVENTS)
+        for chunk in chunks:
+            await response.write(chunk)
+        response.end()
+
+    return answer
+
+
+async def post(own, path=CHAT, *, stream=False, **fields):
     """Return the response, its body, and the request's entry in /requests."""
     body = {"model": "m", "user": "ann", "messages": [{"role": "user", "content": "hi"}], "prompt": "hi", "input": "hi"}
-    body |= {"max_tokens": 100, "store": False, "stream": stream}
+    body |= {"max_tokens": 100, "store": False, "stream": stream} | fields
     with await own.client.request("POST", own.url + path, [(b"x-api-key", b"ample")], json.dumps(body).encode()) as reply:
         text = await reply.body(1 << 20)
     await until(lambda: not own.node.runner.jobs)
@@ -127,15 +142,76 @@ async def test_a_lone_engine_that_aborts_everything_gives_errors(tmp_path, path,
 async def test_an_engine_without_finish_reasons_is_served_even_if_an_answer_is_empty(tmp_path):
     async with site(tmp_path) as own:
         for events in sse(ROLE, WORD) + DONE, sse(ROLE) + DONE:
-
-            async def answer(request, response, events=events):
-                response.start(200, EVENTS)
-                await response.write(events)
-                response.end()
-
-            own.engines[0].script = answer
+            own.engines[0].script = streaming(events)
             _, text, record = await post(own, stream=True)
             assert (text, record["outcome"]) == (events, "success")
+
+
+@pytest.mark.parametrize("kind", ["paced", "openai"])
+async def test_vllm_is_recognised_if_it_is_paced_or_hides_its_metrics(tmp_path, kind):
+    async with site(tmp_path) as own:
+        own.node.engines.first.adapter = ADAPTERS[kind]
+        aborting(own, times=100)
+        assert (await post(own, stream=True))[0].status == 502
+
+
+async def test_a_completion_is_no_success_if_one_of_its_choices_never_begins(tmp_path):
+    async with site(tmp_path) as own:
+        own.engines[0].script = streaming(sse(WORD), sse(choice("stop")), DONE)
+        for fields in {"prompt": ["a", "b"]}, {"n": 2}:
+            assert (await post(own, TEXT, stream=True, **fields))[2]["outcome"] in ("interrupted", "failed")
+        for fields in {"prompt": [1, 2]}, {"prompt": [1.0, 2.0]}, {"messages": [[], []]}:
+            assert (await post(own, TEXT, stream=True, **fields))[2]["outcome"] == "success"
+
+
+async def test_the_streams_of_another_engines_own_routes_pass_unchanged_unless_they_are_aborted(tmp_path):
+    async with site(tmp_path, **{"engine.kind": "openai"}) as own:
+        own.node.engines.first.models["m"]["owned_by"] = "other"
+        for events in sse(WORD), b'{"token": "a"}\n', b"":
+            own.engines[0].script = streaming(events)
+            _, text, record = await post(own, "/invocations", stream=True)
+            assert (text, record["outcome"]) == (events, "success")
+        own.engines[0].script = streaming(sse(WORD), sse(choice("abort")))
+        with pytest.raises(OSError):
+            await post(own, "/invocations", stream=True)
+
+
+async def test_a_stream_that_skips_the_scheduler_is_kept_alive_before_its_first_token(tmp_path, monkeypatch):
+    monkeypatch.setattr(answer_events, "_GREETING_S", 0.0)
+    async with site(tmp_path) as own:
+        has_head = asyncio.Event()
+
+        async def answer(request, response):
+            response.start(200, EVENTS)
+            await response.write(b": ping\n\n")
+            await has_head.wait()
+            await response.write(sse(choice("stop", content=" a")) + DONE)
+            response.end()
+
+        own.engines[0].script = answer
+        asking = own.client.request("POST", own.url + "/invocations", [(b"x-api-key", b"ample")], b'{"stream": true}')
+        with await asyncio.wait_for(asking, PATIENCE_S) as reply:
+            has_head.set()
+            assert (await reply.body(1 << 20)).endswith(DONE)
+
+
+async def test_a_stream_without_usage_that_skips_the_scheduler_costs_a_key_its_prompt(tmp_path):
+    keys = tmp_path / "limited"
+    keys.write_text("".join(f"{sha256(key.encode()).hexdigest()} {key} - - {n} -\n" for key, n in (("ample", 3000), ("spent", 1))))
+    async with site(tmp_path, **{"api.keys_file": str(keys)}) as own:
+        own.engines[0].script = streaming(sse(WORD, choice("stop")) + DONE)
+        messages = [{"role": "user", "content": " abc" * 2000}]
+        assert [(await post(own, "/invocations", stream=True, messages=messages))[0].status for _ in range(2)] == [200, 429]
+
+
+async def test_an_aborted_canary_does_not_excuse_the_engine(tmp_path):
+    async def answer(request, response):
+        is_canary = "user" not in json.loads(request.body)
+        await (status(200, json.dumps(choice("abort")).encode()) if is_canary else status(500, ERROR))(request, response)
+
+    async with site(tmp_path) as own:
+        own.engines[0].script = answer
+        assert (await post(own))[2]["outcome"] == "failed"
 
 
 @pytest.mark.parametrize(
@@ -185,8 +261,8 @@ def test_a_proxys_page_is_told_from_an_engines_error(code, body, expected):
     assert is_proxy_error(code, body) == expected
 
 
-@pytest.mark.parametrize("code", [502, 503])
-async def test_requests_wait_for_an_engine_that_restarts_behind_a_proxy(tmp_path, code):
+@pytest.mark.parametrize(("code", "page", "own_path"), [*product((502, 503), (PAGE, ERROR), [""]), (502, PAGE, "/health")])
+async def test_requests_wait_for_an_engine_that_restarts_behind_a_proxy(tmp_path, code, page, own_path):
     async with site(tmp_path, **{"engine.metrics_interval_s": 0.05}) as own:
         server, monitor = own.engines[0]._server, own.node.engines.first
         engine, readiness = server._handler, []
@@ -196,7 +272,7 @@ async def test_requests_wait_for_an_engine_that_restarts_behind_a_proxy(tmp_path
                 with await own.client.request("GET", f"{own.url}/ready") as ready:
                     readiness.append(ready.status)
                 server._handler = engine
-            response.send(code, [], PAGE)
+            response.send(200 if request.path == own_path else code, [], page)
 
         async def stop(request, response):
             server._handler, own.engines[0].script = proxy, own.answer
@@ -212,6 +288,24 @@ async def test_a_proxy_that_limits_the_rate_takes_no_engine_out_of_use(tmp_path)
         own.engines[0].script = status(503, PAGE)
         reply, text, _ = await post(own)
         assert (reply.status, text, own.node.engines.alive) == (503, PAGE, True)
+
+
+async def test_a_proxy_at_its_limit_costs_no_running_request_its_work(tmp_path):
+    async with site(tmp_path, 2) as own:
+        pool = own.node.engines
+
+        async def answer(request, response):
+            index = own.job.engine
+            own.engines[index]._server._handler = status(503, PAGE)
+            await pool.monitors[index].poll()
+            pool.rescue(elsewhere=True)
+            await own.answer(request, response)
+
+        for engine in own.engines:
+            engine.script = answer
+        asked = sum(engine.executions for engine in own.engines)
+        assert (await post(own))[0].status == 200
+        assert sum(engine.executions for engine in own.engines) == asked + 1
 
 
 async def test_a_draining_node_closes_the_connections_that_it_refuses(tmp_path):

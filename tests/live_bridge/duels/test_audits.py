@@ -41,6 +41,15 @@ async def test_an_answer_fails_only_where_that_of_the_own_engine_passes(text: st
     assert audits.report() == {"ann": {verdict: 1, "avoided": False}}
 
 
+async def test_an_aborted_answer_of_the_own_engine_convicts_nobody() -> None:
+    async def post(path: str, body: bytes) -> tuple[int, bytes]:
+        return 200, reply(path, body, "a").replace(b'"text"', b'"finish_reason":"abort","text"')
+
+    audits = ModelAudits(context(), Mock(post=post), Mock())
+    await audits.check("ann", "/v1/completions", orjson.dumps(GREEDY), orjson.dumps({"choices": [{"text": "abb"}]}))
+    assert audits.report() == {"ann": {"inconclusive": 1, "avoided": False}}
+
+
 def test_another_split_of_the_same_text_is_no_failure() -> None:
     row = {"1": {"logprob": -9.0, "decoded_token": "ab"}}
     assert [is_greedy([1], [row | {"2": {"logprob": 0.0, "decoded_token": best}}]) for best in "ab"] == [True, False]
