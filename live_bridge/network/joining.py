@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
@@ -13,8 +14,11 @@ import yaml
 
 from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
 from live_bridge.errors import SettingsError, UserError
-from live_bridge.factory import prepare_data_dir
+from live_bridge.factory import ledger_error, prepare_data_dir
 from live_bridge.identity import KEY_BYTES, Identity, load
+from live_bridge.ledger.chain import ChainError
+from live_bridge.ledger.local import KEY, open_ledger
+from live_bridge.ledger.store import StoreError
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
 from live_bridge.network.leaving import LEFT_FILE, archive_network, has_left
@@ -136,6 +140,8 @@ async def enrol(settings: NodeSettings) -> None:
     if is_member and (token is None or (used.exists() and used.read_bytes() == digest(token.secret).encode())):
         restore_agreed_settings(folder)
         return
+    if token is None:
+        await _check_own_ledger(settings)
     known = Roster.load(folder) if is_member else None
     if known and token and token.founder != known.founder and not has_left(folder):
         raise TokenRefusedError(
@@ -186,6 +192,16 @@ def _check(settings: NodeSettings, folder: Path) -> None:
     nearest = next(path for path in (folder, *folder.absolute().parents) if os.access(path, os.F_OK))
     if not nearest.is_dir() or not (os.access(nearest, os.W_OK | os.X_OK) or os.access(folder / NETWORK_FILE, os.R_OK)):
         raise UserError(f"data_dir: {folder}: cannot be written; name another folder")
+
+
+async def _check_own_ledger(settings: NodeSettings) -> None:
+    """A network that is founded on other terms than the ledger in its folder could never start."""
+    if Path(settings.data_dir, KEY).exists() and not is_pool(load_terms(settings.market)):
+        try:
+            ledger = await open_ledger(settings, time.time, lambda _: None)
+        except (StoreError, ChainError) as error:
+            raise ledger_error(error) from None
+        await ledger.close()
 
 
 def roster_terms(terms: MarketConfig) -> dict[str, Any]:

@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import time
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -15,6 +16,7 @@ from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import load
+from live_bridge.ledger.local import open_ledger
 from live_bridge.network import handshake, joining, retry
 from live_bridge.network.invites import Token
 from live_bridge.network.leave_command import leave
@@ -88,6 +90,18 @@ async def test_a_refused_token_ends_only_the_first_start(tmp_path, monkeypatch):
         await joining.try_enrol(settings)
     load(tmp_path / "node.key")
     assert "used" in str(await joining.try_enrol(settings))
+
+
+@pytest.mark.usefixtures("problems")
+async def test_no_network_is_founded_on_other_terms_than_those_of_the_folders_ledger(tmp_path):
+    alone = {"data_dir": str(tmp_path), "market": "open"}
+    await (await open_ledger(node_settings(None, alone), time.time, Mock())).close()
+    public = alone | {"members.address": "127.0.0.1:1"}
+    with pytest.raises(SettingsError, match="was created with"):
+        await joining.enrol(node_settings(None, public | {"market": "quotes"}))
+    assert not [*tmp_path.glob("*.yaml")]
+    await joining.enrol(node_settings(None, public))
+    assert Roster.load(tmp_path).terms["payment"]
 
 
 @pytest.mark.usefixtures("problems")
