@@ -60,7 +60,23 @@ class _Late:
 
 def _context(overrides: dict[str, Any], **parts: Any) -> SimpleNamespace:
     """Make as much of a NodeContext as the former arguments hold."""
-    return SimpleNamespace(settings=resolve_name("live_bridge.deployment.setup:node_settings")(None, overrides), **parts)
+    settings = resolve_name("live_bridge.deployment.setup:node_settings")(None, overrides)
+    return SimpleNamespace(settings=settings, tracer=resolve_name("live_bridge.execution.tracer:NO_TRACER"), **parts)
+
+
+_REQUEST_CLASSES = {
+    "api.completions": "CompletionsHandler",
+    "engine.client": "EngineClient",
+    "peers.delegation_client": "DelegationClient",
+}
+_RequestClasses = namedtuple("_RequestClasses", "completions engine_client delegation_client")  # noqa: PYI024
+
+
+def _request_classes(node_id: str) -> _RequestClasses:
+    tracer = resolve_name("live_bridge.factory:tracer_for")(node_id, resolve_name("live_bridge.clock:Clock")())
+    if tracer is resolve_name("live_bridge.execution.tracer:NO_TRACER"):
+        return _RequestClasses(*(resolve_name(f"live_bridge.{module}:{name}") for module, name in _REQUEST_CLASSES.items()))
+    return _RequestClasses(*(resolve_name(f"live_bridge.compat.tracing:Traced{name}") for name in _REQUEST_CLASSES.values()))
 
 
 def _status(add_event: Callable[[str], None]) -> SimpleNamespace:
@@ -316,7 +332,15 @@ FORMER: dict[str, dict[str, Any]] = {
         "combined": _combined,
         "EnginePool.load": _pool_load,
     },
-    "live_bridge.factory": {"LAUNCH_S": 900.0, "launched": _launched},
+    "live_bridge.factory": {
+        "LAUNCH_S": 900.0,
+        "launched": _launched,
+        "RequestClasses": _RequestClasses,
+        "request_classes": _request_classes,
+    },
+    "live_bridge.observability.tracing": {
+        name: f"live_bridge.compat.tracing:{name}" for name in ("traced", *(f"Traced{one}" for one in _REQUEST_CLASSES.values()))
+    },
     "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions, "CompletionsHandler.draining": _DRAINING},
     "live_bridge.peers.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
     "live_bridge.compat.request": {

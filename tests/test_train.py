@@ -135,7 +135,8 @@ def test_the_whole_config_is_printed_on_request(tmp_path: Path) -> None:
 )
 def test_every_shipped_choice_is_good(group: str, option: str) -> None:
     env = {"ppo_fleet": "env=fleets", "ppo_reserve": "preset=reserve"}.get(option, "env=tiny")
-    assert getattr(configure(program.RunConfig, [env, f"{group}={option}"]), group).name == option
+    source = ["agents.policy=ppo_provider"] if option == "exported" else []
+    assert getattr(configure(program.RunConfig, [env, f"{group}={option}", *source]), group).name == option
 
 
 def test_a_multirun_checks_each_choice_once_not_each_combination() -> None:

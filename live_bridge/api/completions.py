@@ -77,7 +77,6 @@ class CompletionsHandler:
     ) -> None:
         self._runner = node.runner
         self._tracer = node.tracer
-        self.node_id = node.runner.me
         self._metrics = node.metrics
         self._status = node.status
         self._policy_runner = node.policy_runner
@@ -107,6 +106,10 @@ class CompletionsHandler:
         for job in self._runner.jobs.values():
             if isinstance(job.sink, ClientWriter) and not job.answerer:
                 refuse(job, job.sink.response, 503, text, "draining", retry_after(1.0))
+
+    @property
+    def node_id(self) -> str:
+        return self._runner.me
 
     def now(self) -> float:
         return self._runner.clock.now()
