@@ -1,6 +1,7 @@
 """Draws the figures of the manual from benchmarks/results."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -8,6 +9,8 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from benchmarks import published
+from benchmarks.algorithms import report as algorithms
+from benchmarks.algorithms.design import TASKS
 from benchmarks.collusion import report as collusion
 from benchmarks.markets import report as markets
 from benchmarks.quote import report as quote
@@ -93,7 +96,12 @@ def wealth(figure: Figure) -> None:
     figure.axes[0].legend(frameon=False, fontsize=8)
 
 
+def learning_curves(task: str, figure: Figure) -> None:
+    algorithms.draw(task, published.kept("simulator/algorithms"), figure)
+
+
 DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
+    **{f"baselines_{task}": (partial(learning_curves, task), algorithms.SIZE) for task in TASKS},
     "settings": (settings, (15, 3.8)),
     "quality": (quality, (15, 3.4)),
     "over_time": (over_time, (10, 3.4)),

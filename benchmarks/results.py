@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Collection
 
 from benchmarks import clients, figures, routing, sizes, summaries
+from benchmarks.algorithms import report as algorithms
 from benchmarks.baselines import report as baselines
 from benchmarks.collusion import report as collusion
 from benchmarks.elastic import report as elastic
@@ -31,7 +32,19 @@ from wwwserve.agents.evaluation.statistics import cell
 from wwwserve.agents.policies.registry import has_quote_weights
 
 PAGES = (
-    *(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game", "games")),
+    *(
+        ROOT / "docs" / f"{page}.md"
+        for page in (
+            "leaderboard",
+            "baselines",
+            "tutorials/algorithm",
+            "tutorials/libraries",
+            "results",
+            "paper",
+            "pricing_game",
+            "games",
+        )
+    ),
     *sorted(ROOT.glob("benchmarks/*/README.md")),
     ROOT / "README.md",
 )
@@ -146,6 +159,7 @@ WRITERS: dict[str, Callable[[], str]] = {
     "limits": summaries.limits,
 }
 TABLES: dict[str, Callable[[Found], str]] = {
+    **algorithms.TABLES,
     **quote.TABLES,
     "quote_served": quote.served_table,
     "quote_nodes": quote_nodes.table,

@@ -31,6 +31,12 @@ with hydra.initialize_config_dir(str(wwwserve.conf.FOLDER), version_base="1.3"):
     assert hydra.compose("evaluate", ["env=paper-1"]).env.name == "paper-1"  # from a subfolder
 print(wwwserve.__file__)
 """
+Q_NETWORK = """
+import stable_baselines3, wwwserve
+batch = wwwserve.BatchedMarket(wwwserve.scenario("tiny"), wwwserve.terms("open"), wwwserve.profiles())
+model = stable_baselines3.DQN("MlpPolicy", wwwserve.MarketVecEnv(batch, heads=["commit"]), buffer_size=500).learn(200)
+wwwserve.export(model, "q_network")
+"""
 
 
 def run(folder: Path, *words: str | Path) -> str:
@@ -82,12 +88,19 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
     policies = "policies=[mine/own,ppo_provider]"
     run(tmp_path, programs / "wwwserve", "evaluate", policies, "env=paper-1", "seeds=2", "output=found")  # from a subfolder
     assert json.loads((tmp_path / "found" / "evaluation.json").read_text())
-    node = [str(programs / "live_bridge"), "serve", "--engine", "fake", "--policy", "mine/own", "--as-trained", "time_scale=20"]
-    with serve(*node, folder=tmp_path) as url:
-        with urlopen(f"{url}/status") as reply:
-            assert json.load(reply)["handover"]["to"] == "ppo_provider_v4"
+    assert status_after_a_chat(programs, tmp_path, "mine/own", "--as-trained")["handover"]["to"] == "ppo_provider_v4"
+    run(tmp_path, programs / "python", "-c", Q_NETWORK)
+    status = status_after_a_chat(programs, tmp_path, "q_network", "market=open", "--data-dir=second")
+    assert status["policy_version"]["name"] == "q_network"
+
+
+def status_after_a_chat(programs: Path, folder: Path, policy: str, *settings: str) -> dict:
+    node = [str(programs / "live_bridge"), "serve", "--engine", "fake", "--policy", policy, *settings, "time_scale=20"]
+    with serve(*node, folder=folder) as url:
         with urlopen(f"{url}/v1/models") as reply:
             model = json.load(reply)["data"][0]["id"]
         content = json.dumps({"model": model, "messages": [{"role": "user", "content": "Hello"}], "max_tokens": 3}).encode()
         with urlopen(Request(f"{url}/v1/chat/completions", content, {"content-type": "application/json"})) as reply:
             assert json.load(reply)["choices"][0]["message"]["content"]
+        with urlopen(f"{url}/status") as reply:
+            return json.load(reply)

@@ -7,7 +7,7 @@ from matplotlib.figure import Figure
 
 from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, format_means, lead
 from benchmarks.published import Found, kept
-from benchmarks.served.report import AS_TRAINED, lead_over_rival
+from benchmarks.served.report import AS_TRAINED, TUNED_FOR_SEAT, lead_over_rival, owner_gain
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE
 from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
@@ -53,30 +53,13 @@ def headline(results: Found) -> str:
 
 
 def verdict() -> str:
-    """Write the README's table, from three studies."""
-    free, served = map(kept, ("simulator/quote", "simulator/as-trained"))
-    labels = {
-        "ppo": "**PPO** (`make train`)",
-        ROUTER: f"shipped `{ROUTER}`",
-        CENTRAL_RULE: "best central autoscaler",
-    } | OTHER_RULES
-    trained = {ROUTER: ROUTER, "ppo": TRAINED}
-    on_nodes = {ROUTER: _lead_on_nodes("live/leads-schedulers"), "ppo": _lead_on_nodes("live/leads-as-trained")}
-    rows = []
-    for name, label in labels.items():
-        own = metrics_of(free, name, "learned" if name in trained else "formula")
-        leads = (
-            lead_over_rival(served, trained[name], AS_TRAINED) if name in trained else "",
-            on_nodes.get(name, ""),
-            _lead(own, metrics_of(free, NODE_RULE, "formula")) if name != NODE_RULE else "0",
-        )
-        rows.append([label, *leads, *format_means(own)[:2]])
-    return markdown(["lead of", "served as trained", "on nodes' schedulers", "without limits", "attainment", "GPU cost"], rows)
-
-
-def _lead_on_nodes(name: str) -> str:
-    welfare = np.array([[run["nodes"]["welfare"] for run in episode["runs"]] for episode in kept(name)["episodes"]])
-    return student_interval(welfare[:, 0] - welfare[:, 1], ",.0f")
+    """Write the README's table: what plays in the owner's seat, and for the learned policies also in all seats."""
+    results = kept("simulator/as-trained")
+    labels = {TRAINED: "**PPO** (`make train`, three seeds)", ROUTER: f"the shipped `{ROUTER}`, trained much longer"}
+    rows = [[label, owner_gain(results, name), lead_over_rival(results, name, AS_TRAINED)] for name, label in labels.items()]
+    rows.append(["the rival, tuned for that one owner", owner_gain(results, TUNED_FOR_SEAT), ""])
+    rows.append(["the best constant action", owner_gain(results, results["controls"]["constant"]), ""])
+    return markdown(["policy", "an owner's gain", "lead in welfare"], rows)
 
 
 def student_interval(values: Array, form: str) -> str:

@@ -11,7 +11,7 @@ import numpy as np
 from benchmarks.measure import command_line
 from benchmarks.quote.report import ROUTER, TRAINED
 from benchmarks.served.__main__ import CONTROL, MARKETS, SEED
-from benchmarks.served.report import AS_TRAINED, SEAT, SLOW, WAVES, WITHOUT_LIMIT, as_trained_tables, owner_table
+from benchmarks.served.report import AS_TRAINED, SEAT, SLOW, TUNED_FOR_SEAT, WAVES, WITHOUT_LIMIT, as_trained_tables, owner_table
 from benchmarks.served.seat import in_seat, rule_with, tune_controls
 from benchmarks.study import cached, simulation_of
 from wwwserve import Simulation, scenario
@@ -78,7 +78,7 @@ def main() -> None:
     waves, rival = simulation_of(scenario("waves"), {}), max(RIVALS, key=welfare.__getitem__)
     inputs = ["benchmarks.served.seat:tune_controls", waves.env, waves.market, rival, args.quick]
     controls = cached(Path("runs/served/controls"), inputs, partial(tune_controls, waves, rival, is_quick=args.quick))
-    tuned = in_seat(f"{OPEN.rival}, tuned for the seat", rule_with(controls["rule"]))
+    tuned = in_seat(TUNED_FOR_SEAT, rule_with(controls["rule"]))
     for owner in *trained, Deployment(ROUTER, ROUTER, FALLBACK, as_trained=True), tuned, in_seat(*[controls["constant"]] * 2):
         add_row(SEAT, waves, owner, EPISODES, rival)
     results = source()._asdict() | {"rows": rows, "controls": controls}

@@ -13,6 +13,7 @@ from wwwserve.reserve_model import FALLBACK
 
 CONTROL = "constant"
 AS_TRAINED, WAVES, SLOW, SEAT = "as trained", "waves", "slow", "seat"
+TUNED_FOR_SEAT = f"{OPEN.rival}, tuned for the seat"
 WITHOUT_LIMIT = ", no make-or-buy"
 _HEADLINE = {
     "as trained": ("PPO with the formula", "none"),
@@ -107,7 +108,7 @@ def as_trained_tables(results: Found) -> str:
     by_seed = " / ".join(f"{one:,.0f}" for one in next(iter(rows_in(WAVES).values()))["welfare"].mean(axis=1))
     return "\n\n".join(
         [
-            markdown(["in `waves`", "limits", "attainment", "GPU cost", "welfare", "lead over the rule", "handed over"], inside),
+            markdown(["in `waves`", "limits", "attainment", "GPU cost", "welfare", "lead over the rival", "handed over"], inside),
             f"The welfare of the first row by seed is {by_seed}. On engines that are 30% slower, it attains {slow}.",
             markdown(["on recorded demand", "attainment", "GPU cost", "gain over the constant", "handed over"], outside),
         ]
