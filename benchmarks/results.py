@@ -220,7 +220,6 @@ _FLEET_DETAILS = ("points lost, mean", "the rule's at this attainment", "starts 
 EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "quote_gains: simulator/quote": ("", ("welfare",)),
     "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
-    "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
     "served: simulator/served-default": ("^(?!.*(formula none|always on))", ()),
