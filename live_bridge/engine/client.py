@@ -5,7 +5,7 @@ import json
 import re
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -292,10 +292,9 @@ class EngineClient:
         await AttemptLoop(job, self._engines, RetryBudget(), partial(self.attempt, job, sink, now)).run()
         return await deliver_refusal(job.attempt, sink)
 
-    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
+    def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Coroutine[Any, Any, Attempt]:
         """Execute a request once on `job.engine`. `sink` gets no error that comes before the first output."""
-        with self._tracer.execution(job, sink, at_peer=False) as writer:
-            return await self._attempt(job, writer, now)
+        return self._tracer.attempt(self._attempt, job, sink, now, at_peer=False)
 
     async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         engine = self._engines.engine_of(job)

@@ -7,6 +7,7 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import EMBEDDINGS, MESSAGES, RESPONSES, TOKENIZING, read_object
 from live_bridge.http.types import HttpError
 
+_ABORT = b'"abort"'
 _ABORTED_CHOICE = re.compile(rb'"finish_reason": ?"abort"')
 _MARKERS = {MESSAGES: b"message_delta", RESPONSES: b'"output_tokens"'}
 _WITHOUT_CHOICES = frozenset({MESSAGES, RESPONSES, EMBEDDINGS, *TOKENIZING})
@@ -22,12 +23,12 @@ class AnswerAborted(HttpError):  # noqa: N818 - it says what happened
 
 def abort_marker(path: str) -> bytes:
     """Return bytes without which no event of this route shows an abort, so that the others need no parsing."""
-    return _MARKERS.get(path, b'"abort"')
+    return _MARKERS.get(path, _ABORT)
 
 
 def has_aborted_choice(path: str, text: bytes) -> bool:
     """Read an answer or an event without parsing it."""
-    return path not in _WITHOUT_CHOICES and _ABORTED_CHOICE.search(text) is not None
+    return path not in _WITHOUT_CHOICES and text.find(_ABORT) >= 0 and _ABORTED_CHOICE.search(text) is not None
 
 
 def lacks_choice(job: InFlightRequest) -> bool:

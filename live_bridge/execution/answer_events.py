@@ -145,6 +145,7 @@ class AnswerEvents:
         self._abort_marker = abort_marker(job.path)
         self._job, self._usage = job, usage
         self._attempt = job.attempt
+        self._choices = job.facts.choices
         self._rest = bytearray()  # an event that is incomplete
         self._held = b""  # events before the first output
         self._since_s = time.monotonic()
@@ -168,9 +169,7 @@ class AnswerEvents:
     def is_usual(self, chunk: bytes) -> bool:
         """Return whether a chunk is one event amid a sound answer, so that `count` is all that it needs."""
         is_one = not self._rest and chunk.find(b"\n\n") + 2 == len(chunk) > 1
-        is_sound = chunk.find(b"error") < 0 and chunk.find(self._abort_marker) < 0
-        may_lack_choice = self._attempt.ended_choices and (self._open or self._attempt.ended_choices < self._job.facts.choices)
-        return is_one and is_sound and self.began and self._job.keep is None and not may_lack_choice
+        return is_one and self.began and chunk.find(b"error") < 0 and self._job.keep is None
 
     def finish(self) -> bytes:
         """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
@@ -215,15 +214,13 @@ class AnswerEvents:
                     self._attempt.error_event = event
                 else:
                     error.events = out + event
-            elif self._is_abort(event, has_begun=has_begun):
-                self.error = AnswerAborted()
-                self._attempt.is_complete = False
+            else:
+                out += self.count(event, has_begun=has_begun)
             if self.error is not None:
                 if not self.began:  # another engine may start anew
                     self._attempt.tokens = 0
                     return b""
                 break
-            out += self.count(event)
             has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
             if not has_begun and not self._used:  # what shows nothing is no token, such as the role of a message
                 self._attempt.tokens = 0
@@ -237,9 +234,9 @@ class AnswerEvents:
         return out
 
     def _is_abort(self, event: bytes, *, has_begun: bool) -> bool:
-        """VLLM states no reason for a choice that it aborts before its first token, and still ends the stream properly."""
+        """For a choice that it aborts before its first token, vLLM states no reason, and still ends the stream properly."""
         path = self._job.path
-        if self._abort_marker not in event:
+        if event.find(self._abort_marker) < 0:
             lacks_reason = self._open and self._attempt.ended_choices if has_begun else not self._attempt.tokens
             return bool(self._is_vllm and event.startswith(_DONE) and (lacks_reason or lacks_choice(self._job)))
         if path in (RESPONSES, MESSAGES) and len(event) <= _PARSED_BYTES:
@@ -254,15 +251,19 @@ class AnswerEvents:
         keep_alive()
         return True
 
-    def count(self, event: bytes) -> bytes:
-        """Count the tokens of an event; return it as the client gets it."""
+    def count(self, event: bytes, *, has_begun: bool = True) -> bytes:
+        """Count the tokens of an event; return it as the client gets it. One that shows an abort only sets `error`."""
         # the role and the first token of each choice may have had events of their own
-        if self._attempt.tokens == 2 * self._job.facts.choices - 1 and len(event) <= ERROR_BYTES:
+        if self._attempt.tokens == 2 * self._choices - 1 and len(event) <= ERROR_BYTES:
             self._attempt.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
-        is_amid = self._open and self._job.facts.choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
+        is_amid = self._open and self._choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
             self._attempt.tokens += not self._used
             return event
+        if self._is_abort(event, has_begun=has_begun):
+            self.error = AnswerAborted()
+            self._attempt.is_complete = False
+            return b""
         content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else _usage_alone(event)
         choices = content.get("choices") if isinstance(content, dict) else None
         if not isinstance(choices, list):

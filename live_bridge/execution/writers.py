@@ -79,7 +79,10 @@ class StreamWriter:
         response = self._direct_response()
         if response is None or not self._events.is_usual(chunk):
             return False
-        response.write_now(self._events.count(chunk))
+        event = self._events.count(chunk)
+        if self._events.error is not None:
+            return False
+        response.write_now(event)
         return True
 
     async def end(self) -> None:

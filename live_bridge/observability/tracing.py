@@ -5,8 +5,7 @@ Imported only when the environment asks for traces (`factory.tracer_for`).
 
 import os
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import Any
 
@@ -20,12 +19,12 @@ from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanK
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from live_bridge.clock import Clock
-from live_bridge.execution.attempt import SUCCESS
+from live_bridge.execution.attempt import SUCCESS, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import RequestRecord
 from live_bridge.execution.request import EMBEDDINGS, MESSAGES, MOST_TOKENS, RESPONSES
-from live_bridge.execution.tracer import Tracer
+from live_bridge.execution.tracer import Run, Target, Tracer
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.http.types import Headers
 
@@ -139,13 +138,14 @@ class SpanTracer(Tracer):
     def begin(self, job: InFlightRequest) -> None:
         self._spans[job] = _start_span_of(job, SpanKind.SERVER)
 
-    @contextmanager
-    def execution(self, job: InFlightRequest, sink: ResponseWriter, *, at_peer: bool) -> Iterator[ResponseWriter]:
+    async def attempt(
+        self, run: Run[Target], job: InFlightRequest, sink: ResponseWriter, target: Target, *, at_peer: bool
+    ) -> Attempt:
         """An own engine that exports traces continues the span. That of a peer's execution links to the peer's trace."""
         headers = job.headers
         span = _start_span_of(job, SpanKind.CLIENT, [Link(shared_context(job.id))] if at_peer else ())
         try:
-            yield SpanWriter(sink, span)
+            return await run(job, SpanWriter(sink, span), target)
         finally:
             job.headers = headers
             _end_span(span, job, SUCCESS if job.attempt.is_served else job.attempt.outcome)

@@ -386,8 +386,7 @@ class DelegationClient:
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
         """Let the peer that has accepted `job` execute it into `sink`; see EngineClient.attempt."""
-        with self._tracer.execution(job, sink, at_peer=True) as writer:
-            return await self._attempt(job, writer, peer)
+        return await self._tracer.attempt(self._attempt, job, sink, peer, at_peer=True)
 
     async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
         purchase = self._orders[job.id].purchases[peer]
