@@ -2,7 +2,7 @@
 
 import atexit
 from collections.abc import Callable, Sequence
-from dataclasses import fields, replace
+from dataclasses import MISSING, fields, replace
 from types import SimpleNamespace
 from typing import Any, get_args
 from unittest.mock import AsyncMock, Mock
@@ -95,7 +95,7 @@ def memory_books(**options: Any) -> Books:
 
 def context(overrides: dict[str, Any] | None = None, **parts: Any) -> NodeContext:
     """The default settings with `overrides`, the given parts, and mocks for the others."""
-    mocks = {field.name: Mock(draining=False) for field in fields(NodeContext)}
+    mocks = {field.name: Mock(draining=False) for field in fields(NodeContext) if field.default is MISSING}
     return NodeContext(**mocks | {"settings": node_settings(None, overrides or {})} | parts)
 
 
