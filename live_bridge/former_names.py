@@ -293,11 +293,27 @@ _Names = namedtuple("_Names", "engine running waiting usage hint")  # noqa: PYI0
 _VLLM = ("vllm:num_requests_running",), ("vllm:num_requests_waiting",), ("vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc")
 _SGLANG = ("sglang:num_running_reqs",), ("sglang:num_queue_reqs",), ("sglang:token_usage",)
 _DRAINING = property(lambda self: self._status.draining, lambda self, value: setattr(self._status, "draining", value))
+_FORMERLY_IN_CONFIG = {
+    "contextlib": ("suppress",),
+    "live_bridge.compat.capacity": ("CapacityOfClass", "DerivedCapacity"),
+    "live_bridge.deployment.setup": ("StoredTermsError", "advised_policy", "node_market", "node_settings"),
+    "live_bridge.deployment.user_code": ("import_user_code",),
+    "wwwserve.agents.policies.registry": ("CLASS", "sets_prices", "split_quote"),
+    "wwwserve.agents.policies.serving_setup": ("AS_TRAINED", "MISS_COST", "MISS_WORTH", "TARGET", "Engines", "PolicyCard"),
+    "wwwserve.agents.policies.training_terms": ("Training",),
+    "wwwserve.conf.market_choice": ("MarketChoice",),
+    "wwwserve.games": ("DISPATCH",),
+    "wwwserve.market.action": ("PRICE_LEVELS",),
+    "wwwserve.market.market_config": ("OPEN_VERSION",),
+}
+"""What `from live_bridge.config import *` also gave in 0.14.0, by today's module."""
 FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.api.auth": {"read": {"place": "source"}},
     "live_bridge.config": {
-        name: f"live_bridge.deployment.setup:{name}"
-        for name in ("StoredTermsError", "advised_policy", "node_market", "node_settings")
+        **{name: f"{module}:{name}" for module, names in _FORMERLY_IN_CONFIG.items() for name in names},
+        **{name: f"{name}:" for name in ("json", "shlex")},
+        "PROVIDER_LIMITS": {"min_running": 0, "min_attainment": 0.0, "all_on_s": 0.0, "max_starts_per_hour": 1_000_000},
+        "resolve_setup": "wwwserve.former_names:_resolve_setup",
     },
     "live_bridge.engine.adapters": {"EngineLoad": 5},
     "live_bridge.engine.fake.requests": {"CompletionRequest": 9},
@@ -405,7 +421,7 @@ def restore_former_names(module: str) -> None:
 
 def __getattr__(name: str) -> Any:
     """Restore this module's own former names when one is first used."""
-    if name not in FORMER.get(__name__, ()):
+    if name != "__all__" and name not in FORMER.get(__name__, ()):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     restore_former_names(__name__)
     return resolve_name(f"{__name__}:{name}")

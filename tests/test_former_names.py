@@ -1,5 +1,6 @@
 """Programs that were written for commit 2a9b608 keep running: its modules, imports and commands, as tests/released lists them."""
 
+import ast
 import json
 import lzma
 import pickle
@@ -7,6 +8,8 @@ import shlex
 import shutil
 import subprocess
 import sys
+import warnings
+from collections import defaultdict
 from importlib import import_module
 from pathlib import Path
 
@@ -14,6 +17,7 @@ import pytest
 
 from live_bridge import cli
 from live_bridge.scheduler.policy_runner import PolicyDecision
+from tests.upgrade.revisions import RELEASES
 
 pytestmark = pytest.mark.e2e
 
@@ -115,6 +119,74 @@ def test_removed_names_and_signatures_work_and_warn(tmp_path: Path) -> None:
         assert wandb.choose_mode("auto", home) == "offline"
         (tmp_path / ".netrc").write_text("machine api.wandb.ai login user password k")
         assert wandb.has_key(home) and wandb.choose_mode("auto", environment=home) == "online"
+
+
+def star_import(module):
+    names = {}
+    with warnings.catch_warnings():
+        warnings.filterwarnings("error", ".* see CHANGELOG.md")
+        exec(f"from {module} import *", names)
+    return names
+
+
+def outlines(commit):
+    return json.loads(lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()))
+
+
+def public_names(source, *, with_imports=False):
+    """Return the public names that a module defines, or those in its `__all__` if that is a plain list."""
+    names = set()
+    for statement in ast.parse(source).body:
+        match statement:
+            case ast.Assign([ast.Name("__all__")], value):
+                return set(ast.literal_eval(value)) if isinstance(value, ast.List) else set()
+            case ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.ClassDef(name):
+                names.add(name)
+            case ast.Assign([target]) | ast.AnnAssign(target):
+                names |= {node.id for node in getattr(target, "elts", [target]) if isinstance(node, ast.Name)}
+            case ast.Import(aliases) | ast.ImportFrom(_, aliases):
+                names |= {alias.asname or alias.name for alias in aliases if with_imports or alias.asname == alias.name}
+    return {name for name in names if not name.startswith("_")}
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_star_import_gives_every_released_name_that_the_module_still_has_and_does_not_warn():
+    released = defaultdict(set)
+    for file, source in {entry for commit in RELEASES.values() for entry in outlines(commit).items()}:
+        if not file.endswith("__main__.py"):
+            released[file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")] |= public_names(source)
+    lost, checked = [], 0
+    for name, members in released.items():
+        try:
+            module = import_module(name)
+        except ModuleNotFoundError:  # test_api.py decides what may be gone
+            continue
+        given = star_import(name)
+        lost += [f"{name}.{member}" for member in members - given.keys() if hasattr(module, member)]
+        checked += 1
+    assert not lost
+    assert checked > 400
+
+
+def test_a_star_import_of_a_nodes_settings_gives_all_that_it_gave():
+    given = star_import("live_bridge.config")
+    for version, commit in RELEASES.items():
+        source = outlines(commit)["live_bridge/config.py"]
+        assert public_names(source, with_imports=version in {"0.14.0", "0.15.0"}) - given.keys() == set(), version
+    assert isinstance(given["node_settings"](None, {"engine.kind": "fake"}), given["NodeSettings"])
+    assert given["json"] is json
+    with pytest.deprecated_call(match="node_settings"):
+        exec("from live_bridge.config import node_settings", {})
+
+
+def test_a_star_import_leaves_out_former_names_that_need_a_missing_package(tmp_path):
+    program = """
+import sys
+sys.modules["numba"] = None
+from wwwserve.market.tables import *
+print("TableType" in dir())
+"""
+    assert python(tmp_path, "-c", program) == "False\n"
 
 
 def test_a_grown_tuple_unpacks_as_in_every_release() -> None:

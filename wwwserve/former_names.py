@@ -5,7 +5,8 @@ module. A module of the user's own or of another package wins: only when nobody 
 finder that asks), or when the folder itself was imported, with a checkout as the working directory.
 
 Members: those in `FORMER` still work and raise DeprecationWarning. `FINDER` applies that table to each module that it names, once
-that has been loaded, so no module of today knows of it. No released tuple may grow again.
+that has been loaded, so no module of today knows of it. `import *` gives them too, without a warning.
+No released tuple may grow again.
 """
 
 import dis
@@ -19,7 +20,7 @@ from importlib.abc import Loader, MetaPathFinder, SourceLoader
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec, spec_from_loader
 from pkgutil import resolve_name
-from types import CodeType, ModuleType
+from types import CodeType, FrameType, ModuleType
 from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
@@ -285,15 +286,38 @@ def restore(module_name: str, former: Mapping[str, Mapping[str, Any]] = FORMER) 
             setattr(owner, name, _as_released(path, getattr(owner, name), value))
         elif kind:
             setattr(owner, name, _removed_member(path, value))
+    members = [name for name in entries if "." not in name]
+    if "__all__" in vars(module):
+        vars(module)["__all__"] = list(dict.fromkeys([*module.__all__, *(name for name in members if name not in vars(module))]))
 
     def removed(name: str) -> Any:
+        if name == "__all__":  # without it, `import *` reads only the module's dictionary
+            former_members = [member for member in members if member not in vars(module) and _is_installed(entries[member])]
+            return [member for member in (*vars(module), *former_members) if not member.startswith("_")]
         if name not in entries:
             raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
-        warn(f"{module_name}.{name}")
-        value = entries[name]
-        return resolve_name(value) if isinstance(value, str) and ":" in value else value
+        if not _is_star_import(sys._getframe(1)):  # noqa: SLF001 - its program may use none of these names
+            warn(f"{module_name}.{name}")
+        return _resolve(entries[name])
 
     vars(module)["__getattr__"] = removed
+
+
+def _resolve(entry: Any) -> Any:
+    return resolve_name(entry) if isinstance(entry, str) and ":" in entry else entry
+
+
+def _is_installed(entry: Any) -> bool:
+    """Return False if a member has moved to a module that needs a missing package, such as numba on a node."""
+    try:
+        _resolve(entry)
+    except ModuleNotFoundError:
+        return False
+    return True
+
+
+def _is_star_import(caller: FrameType) -> bool:
+    return dis.opname[caller.f_code.co_code[caller.f_lasti]] in {"IMPORT_STAR", "CALL_INTRINSIC_1"}  # the second since Python 3.12
 
 
 def _as_released(path: str, today: Any, entry: Any) -> Any:
