@@ -24,7 +24,7 @@ pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).parents[1]
 RELEASED = ROOT / "tests" / "released"
 COMMITS = ("2a9b608", "48e6f95", "6e62315", "067561d", "8ddb45e")
-LATER = ("5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b", "d03723b")
+LATER = ("5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b", "d03723b", "99afd7e")
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
 MOVED = former_names.MOVED | of_nodes.MOVED
@@ -34,7 +34,11 @@ FORMER = {
     for module, names in table.FORMER.items()
     for name, entry in names.items()
 }
-RENAMED = {name: [*entry, *entry.values()] for name, entry in FORMER.items() if isinstance(entry, dict) and "NAMES" not in name}
+RENAMED = {
+    name: [*entry, *entry.values()]
+    for name, entry in FORMER.items()
+    if isinstance(entry, dict) and not name.rpartition(".")[2].isupper()
+}
 """By function: the former and current names of its renamed parameters."""
 KNOWN_OF_0_1_0 = {
     # griffe cannot see that these work: they are callable as before, or the former constructor's owner assigns them
@@ -58,7 +62,7 @@ INTERNAL_SINCE_0_5_0 = (
     *(f"live_bridge.scheduler.engines.OwnEngine.{name}:" for name in ("reason", "commit", "withdraw")),
     *(f"live_bridge.scheduler.engines.OwnEngine.{name}:" for name in ("avoid_until_s", "is_on_demand")),
     *(f"live_bridge.engine.controller.EngineController.{name}:" for name in ("last_start", "last_stop", "listed_s", "running_s")),
-    *("live_bridge.engine.fleet.Fleet:", "live_bridge.config.PROVIDER_LIMITS:"),
+    "live_bridge.engine.fleet.Fleet:",
     *(f"live_bridge.engine.{name}:" for name in ("pool.EnginePool.reassign", "pool.EnginePool.take_over", "monitor.Job")),
     *(f"live_bridge.compat.request.InFlightRequest.{name}:" for name in ("error_event", "refusals", "take_assignment")),
     *(

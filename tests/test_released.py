@@ -548,9 +548,9 @@ def test_a_node_whose_network_is_gone_starts_alone_at_its_own_rate(release):
             assert get(f"{url}/ledger/v1/rate")["credits_per_unit"] == 125.5
 
 
-def run_training(args):
+def run_training(args, eval_seeds=2):
     with patch.object(sys, "argv", ["train.py"]):
-        train_command([*shlex.split(args), "tracking=none", "eval_seeds=2"])
+        train_command([*shlex.split(args), "tracking=none", f"eval_seeds={eval_seeds}"])
 
 
 @data_of("0.11.0")
@@ -660,7 +660,14 @@ def test_a_card_counts_all_stages_and_its_quote_can_be_left_out(release):
 
 @pytest.mark.parametrize(
     ("release", "file", "requests"),
-    [("0.13.0", "shop.yaml", 96), ("0.13.0", "former.yaml", 111), ("0.14.0", "shop.yaml", 247), ("0.14.0", "former.yaml", 208)],
+    [
+        ("0.13.0", "shop.yaml", 96),
+        ("0.13.0", "former.yaml", 111),
+        ("0.14.0", "shop.yaml", 247),
+        ("0.14.0", "former.yaml", 208),
+        ("0.15.0", "shop.yaml", 119),
+        ("0.15.0", "former.yaml", 238),
+    ],
     indirect=["release"],
 )
 def test_overlapping_exports_play_as_the_release_in_their_format_read_them(release, file, requests):
@@ -733,6 +740,63 @@ def test_a_node_keeps_the_terms_of_its_card_and_so_does_a_backup_without_the_car
     with node("--engine=fake", "--data-dir=backup", "time_scale=20") as url:
         assert_same_terms(get(f"{url}/status"))
     assert load_terms("backup/trained_terms.yaml").miss_price == 3
+
+
+STOPPED_SEARCH = Path("runs/auto/b39e2d00f45a")
+
+
+@data_of("0.15.0")
+@trains
+def test_resume_auto_continues_the_quote_search_of_an_exported_policy_with_the_frozen_reader(release):
+    run_training(
+        "resume=auto agents=exported agents.policy=dqn env=shop.yaml name=kept curve_seeds=0 agents.steps=72000 "
+        "quote_search.share=0.48 quote_search.pairs=2"
+    )
+    rows = csv.DictReader((STOPPED_SEARCH / "metrics.csv").read_text().splitlines())
+    assert [int(row["agent_steps"]) for row in rows if row["quote/reward_mean"]] == list(range(31_456, 64_577, 1440))
+    assert (STOPPED_SEARCH / "kept/policy.onnx").read_bytes() == Path("dqn/policy.onnx").read_bytes()
+    assert requests_per_episode(STOPPED_SEARCH) == 2445
+    stamps = json.loads((STOPPED_SEARCH / ".releases.json").read_text())
+    assert (len(stamps["releases"]), stamps["releases"][0], stamps["frozen_readers"]) == (2, "0.15.0", True)
+
+
+@data_of("0.15.0")
+@trains
+def test_a_checkpoint_without_weights_keeps_its_quote(release):
+    result = train(configure(RunConfig, resumed([f"resume={STOPPED_SEARCH}", "quote_search.share=0"])))
+    assert read_yaml(result.policy / "card.yaml")["quote_weights"]["miss_chance"] == pytest.approx(0.6187, abs=1e-4)
+
+
+@data_of("0.15.0")
+@trains
+def test_a_finished_sweep_shows_its_stored_score_and_trains_nothing(release, capfd):
+    before = {name: Path("sweep/0_", name).read_bytes() for name in ("checkpoint.pt", "evaluation.json", "metrics.csv")}
+    run_training(
+        "-m resume=auto hydra.sweep.dir=sweep agents=exported agents.policy=logits env=town.yaml name=limited curve_seeds=0 "
+        "agents.steps=600000 quote_search.share=0.03 quote_search.pairs=2 seed=0",
+        eval_seeds=12,
+    )
+    assert re.search(r"2,?254", capfd.readouterr().out)
+    assert {name: Path("sweep/0_", name).read_bytes() for name in before} == before
+
+
+@data_of("0.15.0")
+@pytest.mark.usefixtures("without_figures")
+def test_a_finished_run_is_evaluated_again_with_its_quote_and_its_owners_gain(release):
+    quote = load("sweep/0_/limited").quote
+    result = train(configure(RunConfig, resumed(["resume=sweep/0_", "eval_seeds=2", "quote_search.share=0"])), release / "again")
+    assert load(result.policy).quote == quote
+    *_, evaluation = csv.DictReader(Path("again/metrics.csv").read_text().splitlines())
+    assert float(evaluation["eval/owner_gain"]) == pytest.approx(129, abs=1)
+
+
+@data_of("0.15.0")
+@pytest.mark.parametrize(("policy", "applies"), [("./lifted", False), ("sweep/0_/limited", True)])
+def test_a_node_keeps_its_debt_and_follows_its_cards_advice_on_make_or_buy(release, policy, applies):
+    with node("--config=node.yaml", f"--policy={policy}") as url:
+        status = get(f"{url}/status")
+    assert (status["id"][:8], status["trade"]["owed"]) == ("ca537685", -333.399378)
+    assert status["make_or_buy"]["applies"] is applies
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:

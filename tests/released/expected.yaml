@@ -203,3 +203,14 @@
     replay logs/pair/event_log.jsonl --policy=./kept: ["1975 events, the same commands, 10 policy queries"]
     replay logs/refused.jsonl --policy=./kept: ["271 events, the same commands, 5 policy queries"]
   logits: {kept: [106, 59.778, -40.607]}
+0.15.0:
+  commands:
+    ledger audit node: [1135 entries, 100040.000000 credits, head bd8fd5fc]
+    replay node/event_log.1.jsonl --policy=./lifted: ["1650 events, the same commands, 22 policy queries"]
+    replay node/event_log.2.jsonl --policy=./lifted: ["1402 events, the same commands, 15 policy queries"]
+    replay node/event_log.3.jsonl --policy=./lifted: ["1480 events, the same commands, 16 policy queries"]
+    replay node/event_log.4.jsonl --policy=./lifted: ["2228 events, the same commands, 36 policy queries"]
+    replay logs/seller.jsonl --policy=./values: ["1535 events, the same commands, 16 policy queries"]
+    replay logs/grown.jsonl --policy=./dqn: ["1071 events, the same commands, 16 policy queries"]
+  served:
+    --engine=fake --policy=./dqn market=open:

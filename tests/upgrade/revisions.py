@@ -22,9 +22,10 @@ RELEASES = {
     "0.12.0": "8137dba",
     "0.13.0": "674732b",
     "0.14.0": "d03723b",
+    "0.15.0": "99afd7e",
 }
 LAST_RELEASE = list(RELEASES)[-1]
-KEPT_FOR_FILES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0")
+KEPT_FOR_FILES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0")
 """Earlier releases that also read the generated files, when the last one is compared."""
 
 

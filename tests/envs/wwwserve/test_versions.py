@@ -144,8 +144,12 @@ DIGESTS_OF_0_7_0 = [
 
 def digest_and_sums(episode: Episode) -> tuple[str, list[float]]:
     env = pettingzoo.make("parallel", f"wwwserve/{episode.name}", **episode.arguments)
+    return digest_of_steps(env, episode.actions(env))
+
+
+def digest_of_steps(env, steps) -> tuple[str, list[float]]:
     digest, weights, sums = hashlib.sha256(), np.random.default_rng(1), np.zeros(3)
-    for actions in episode.actions(env):
+    for actions in steps:
         observations, rewards, _, _, infos = env.step(actions)
         agents = [infos[agent] | (one if isinstance(one, dict) else {"observation": one}) for agent, one in observations.items()]
         outcomes = [[agent["attained"], agent["missed"]] for agent in agents]
@@ -376,6 +380,52 @@ def test_a_pickled_run_and_policy_play_as_in_0_14_0():
     assert (run.seed, run.agents.name, run.agents.steps, tuple(run.agents.hidden)) == (14, "mappo", 12345, (24,))
     episode = Episode(arguments={"scenario": run.env, "market": run.market}, seed=7, policy=objects["policy"])
     assert digest_and_sums(episode) == ("89bfaca7ff10ad9f", pytest.approx([736.45, 420.75, 8852.79], abs=0.05))
+
+
+ADVISED_MAKE_OR_BUY = AS_TRAINED | {"env.limits.target_attainment": 0.95, "env.limits.make_or_buy": "advised"}
+EXPENSIVE_PEERS = dict.fromkeys((2, 3), "constant:4-0-4-4")
+DIGESTS_OF_0_15_0 = [
+    ("town.yaml", {}, 0, "./dqn", {}, "c13503191c907865", [1937.41, 1003.42, 6234.17]),
+    ("town.yaml", {}, 1, "./logits", {}, "4ba4e69587924122", [1109.98, 469.74, 5715.35]),
+    ("town.yaml", {}, 2, "./values", {}, "164da93229fd36cb", [2099.08, 1037.73, 7170.72]),
+    ("town.yaml", {}, 3, "./heads", {}, "4b2db41f89c8c632", [1610.73, 813.67, 7448.43]),
+    ("town.yaml", AS_TRAINED, 3, "./lifted", EXPENSIVE_PEERS, "aaf558a73fd99e96", [2079.83, 1093.13, 7258.71]),
+    ("town.yaml", AS_TRAINED, 3, "./sweep/0_/limited", EXPENSIVE_PEERS, "bf3cdbda4cc3f3d9", [1700.96, 849.96, 7205.87]),
+    ("steady.yaml", AS_TRAINED, 6, "./lifted", EXPENSIVE_PEERS, "af8c2c6303c9c592", [2599.24, 1298.06, 7138.36]),
+    ("town.yaml", ADVISED_MAKE_OR_BUY, 4, "./lifted", EXPENSIVE_PEERS, "12d14242277fa11b", [2688.09, 1494.69, 7434.71]),
+    ("shop.yaml", {}, 5, "./dqn:x-x-x-2", {}, "70ef9e3196136886", [978.06, 504.4, 5729.63]),
+    ("former.yaml", {}, 5, "./dqn:x-x-x-2", {}, "c056e54954e13d39", [1278.09, 647.48, 5729.7]),
+]
+
+
+@pytest.fixture
+def data_of_0_15_0(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/99afd7e/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "others", "digest", "sums"), DIGESTS_OF_0_15_0)
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_15_0")
+def test_flat_actions_and_the_advised_limit_play_as_in_0_15_0(file, overrides, seed, policy, others, digest, sums):
+    arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
+    episode = Episode(arguments=arguments, seed=seed, policy=policy, others=others)
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.parametrize("file", ["state.pickle", "env.pickle"])
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_15_0")
+def test_a_saved_episode_continues_with_its_quote_and_handover_as_in_0_15_0(file):
+    env = saved = pickle.loads(Path(file).read_bytes())
+    if file == "state.pickle":
+        env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="steady.yaml", market="terms.yaml", overrides=AS_TRAINED)
+        env.restore(saved)
+    random = np.random.default_rng(2)
+    actions = (dict(zip(env.agents, (5 * random.random((4, 4))).astype(int), strict=True)) for _ in range(44))
+    assert digest_of_steps(env, actions) == ("281faaf736c5219b", pytest.approx([2006.08, 964.1, 3744.77], abs=0.05))
+    assert not env.agents
 
 
 def test_every_id_is_pinned() -> None:
