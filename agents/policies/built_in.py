@@ -84,6 +84,8 @@ class MarketRules(ConstantPolicy):
 class RulePolicy(ConstantPolicy):
     """Applies a hand-written rule; a masked level becomes 0."""
 
+    decisions = 0  # in all episodes
+
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
         """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
         super().__init__(name, releases=False)
@@ -98,6 +100,7 @@ class RulePolicy(ConstantPolicy):
         """See ConstantPolicy.wanted; advances the time."""
         levels = self.rule(observation, self.state)
         self.state += self._control_s
+        self.decisions += 1
         return levels
 
 

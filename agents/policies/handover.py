@@ -62,6 +62,10 @@ class Standby:
         draws = self._policy.next_draws
         self._resumed = None if saved == draws else (saved, draws.decisions)
 
+    def follow_policy(self) -> None:
+        """Undo `resume`."""
+        self._resumed = None
+
     def take_over(self, levels: Actions, rows: np.ndarray, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """Replace the `rows`, a mask, of the levels that the policy has just chosen."""
         if not rows.any():

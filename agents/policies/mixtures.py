@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from wwwserve.agents.policies.adapters import AlwaysOn, FixedMarkup, OnOrOff
+from wwwserve.agents.policies.always_on import AlwaysOnCheck, is_always_on
 from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, PricingRule, TunedAutoscaler
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
@@ -151,7 +152,8 @@ class LoadedPolicy:
         default = self.policy.default if isinstance(self.policy, MixedPolicy) else self
         policies = [self.overrides.get(provider, default).policy for provider in range(market.providers)]
         if market.scenario.limits.target_attainment:
-            market.hold_engines([isinstance(policy, RulePolicy) and policy.name == "always_on" for policy in policies])
+            is_held = [is_always_on(policy) for policy in policies]
+            market.hold_engines(is_held, AlwaysOnCheck(policies) if any(is_held) else None)
 
     def attach(self, market: "BatchedMarket") -> None:
         """Give autoscalers the market whose engines they read."""

@@ -112,6 +112,12 @@ class Supervisor:
             array[:] = 0
         self._left_on[:] = True
 
+    def follow_policies(self) -> None:
+        """Take the draws of the policies again, instead of those of a restored state."""
+        for party in self._parties:
+            if party.standby:
+                party.standby.follow_policy()
+
     def restore(self, market: "BatchedMarket", state: Mapping[str, np.ndarray]) -> None:
         """Continue from a saved state. If that has other policies, their cards and draws stand for them."""
         if not self.is_in(state):

@@ -49,7 +49,11 @@ _READ_ONLY = frozenset(("scenario", "terms", "networks", "providers", "steps_per
 """Attributes of a batch from which its tables were built."""
 _SUPERVISOR = "wwwserve.agents.policies.supervisor:Supervisor"
 """Loaded only to restore a state that has one into a batch that has none: envs/ needs no policies otherwise."""
+_ALWAYS_ON_CHECK = "wwwserve.agents.policies.always_on:AlwaysOnCheck"
+"""Likewise."""
 _SAVED_TABLES = STATE | {"reward_terms": REWARD_TERMS}
+HoldCheck = Callable[[NDArray[np.float32], NDArray[np.int8], NDArray[np.int64], NDArray[np.bool_]], NDArray[np.bool_]]
+"""Observations, masks, levels, and which episodes begin -> the providers whose hold applies; see agents/policies/always_on.py."""
 _UNTIMED = nullcontext()
 _SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
@@ -135,11 +139,17 @@ class BatchedMarket:
         self._installed = frozenset[int]()  # providers whose quote the caller has set, and no saved state
         self._unplayed = frozenset[int]()  # of those, the ones set since the latest step
         self._pinned = frozenset[int]()  # and the ones set right before a `restore`, which no state replaces
+        self._is_restored = np.zeros(networks, np.bool_)  # and not seeded since, which brings back what the caller has set:
+        self._own_quotes: dict[int, QuoteFunction] = {}
+        self._own_paper_rules = np.zeros((networks, self.providers), np.bool_)
+        self._own_is_held = np.zeros((networks, self.providers), np.bool_)
+        self._own_hold_check: HoldCheck | None = None
+        self._hold_check: HoldCheck | None = None
         self.view_arrays: State = {}  # what interfaces and renderers remember between steps; `restore` overwrites them in place
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve or LEARNED)
         if scenario.limits.as_trained:
             self._reserve = self._reserve or load_reserve("env.limits.reserve", LEARNED)
-        self.supervisor: Any = None  # agents/policies/supervisor.py; `install` of a policy sets it under as_trained
+        self.supervisor = None
         if compiled is None and COMPILED and (self._payment_rule or self._choice):
             announce_compilation()
             compiled = True  # only the compiler can tell whether it takes a user's function
@@ -176,6 +186,15 @@ class BatchedMarket:
     @property
     def dispatch(self) -> str:
         return str(self._made_of["dispatch"])
+
+    @property
+    def supervisor(self) -> Any:
+        """See agents/policies/supervisor.py; `install` of a policy sets it under as_trained."""
+        return self._supervisor
+
+    @supervisor.setter
+    def supervisor(self, supervisor: Any) -> None:
+        self._supervisor = self._own_supervisor = supervisor
 
     def _timing(self) -> AbstractContextManager[None]:
         """Count work on plain tables towards compiling."""
@@ -298,6 +317,8 @@ class BatchedMarket:
     def reset(self, seed: int | None = None, *, skip_networks: int = 0, only: NDArray[np.bool_] | None = None) -> None:
         """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use.
 
+        A seed also replaces the policies of a restored state by those that were installed here.
+
         skip_networks   with a seed: added to `first_network`
         only            (networks,): which networks start again, while the others go on; None = all. Without a seed, a part of
                         the networks is not staggered again
@@ -312,6 +333,7 @@ class BatchedMarket:
         self._compile_if_due()
         chosen = np.arange(self.networks)[slice(None) if only is None else only].tolist()
         if seed is not None:
+            self._drop_restored_policies(chosen)
             first = self._made_of["first_network"] + skip_networks
             for n in chosen:
                 put(self.records.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
@@ -325,6 +347,9 @@ class BatchedMarket:
                 put(self.records.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
         self.rewards[chosen] = self._unshaped_rewards[chosen] = 0.0
         self.reward_parts[chosen] = self.latencies[chosen] = self.latency_penalties[chosen] = self.dollars[chosen] = 0.0
+        for n in chosen:
+            terms = self.records.reward_terms[n * self.providers : (n + 1) * self.providers]
+            copy_into(terms, np.zeros(self.providers, REWARD_TERMS))
         self.truncated[chosen] = False
         self._renew_holds()
 
@@ -335,6 +360,7 @@ class BatchedMarket:
         for p in range(self.providers) if providers is None else providers:
             for n in range(self.networks) if networks is None else networks:
                 put(self.records.node[n * self.providers + p], "paper_rules", int(controller == "paper"))
+                self._own_paper_rules[n, p] = controller == "paper"
 
     def set_quote(self, quote: QuoteFunction, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
         """Give providers (indices within a network; None = all) of networks a quote function, such as a policy's `quote`.
@@ -346,6 +372,7 @@ class BatchedMarket:
         )
         indices = {n * self.providers + p for n, p in pairs}
         self._write_quote(quote, indices)
+        self._own_quotes |= dict.fromkeys(indices, quote)
         self._installed |= indices
         self._unplayed |= indices
         self._pinned -= indices
@@ -365,15 +392,23 @@ class BatchedMarket:
             put(self.records.quoter[index], "is_learned", int(quote.is_learned))
             put(self.records.quoter[index], "function", function)
 
-    def hold_engines(self, is_held: list[bool]) -> None:
-        """Keep the limits from releasing some engines, by provider, in this episode and all later ones."""
-        self._is_held[:] = is_held
-        self._renew_holds()
+    def hold_engines(self, is_held: list[bool], check: HoldCheck | None = None) -> None:
+        """Keep the limits from releasing some engines, by provider, in this episode and all later ones.
+
+        check   asked before each step: in a later episode, a hold begins only when it names the provider
+        """
+        self._is_held[:] = self._own_is_held[:] = is_held
+        self._hold_check = self._own_hold_check = check
+        self._hold(self._is_held)
 
     def _renew_holds(self) -> None:
         """Each new episode clears them."""
+        if self._hold_check is None:
+            self._hold(self._is_held)
+
+    def _hold(self, is_held: NDArray[np.bool_]) -> None:
         if self.scenario.limits.target_attainment:
-            for index in np.flatnonzero(self._is_held).tolist():
+            for index in np.flatnonzero(is_held).tolist():
                 put(self.records.node[index], "keep_until_s", np.inf)
 
     def write_providers(self, columns: Mapping[str, NDArray[Any]]) -> None:
@@ -435,6 +470,8 @@ class BatchedMarket:
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
         self._unplayed = frozenset()
+        if self._hold_check:
+            self._hold(self._is_held & self._hold_check(self.observations, self.masks, flat, self.steps_taken() == 0))
         if self.supervisor:
             flat = self.supervisor(self, flat)
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
@@ -580,6 +617,7 @@ class BatchedMarket:
         state = self._copy_tables() | saved_state.write_quotes(self._quotes, self._rewards.size)
         state |= {name: array.copy() for name, array in self.view_arrays.items()}
         state |= {"settings": self._settings.copy(), "cost_weights": saved_state.cost_weights(self.scenario)}
+        state["has_hold_check"] = np.array(self._hold_check is not None)
         return state | (self.supervisor.save() if self.supervisor else {})
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
@@ -587,7 +625,8 @@ class BatchedMarket:
 
         The episodes follow this batch's reward and terms. They keep what their reset has drawn or set, such as hardware, demand
         and a target, and a warning names each such setting that differs here.
-        An installed policy stays if the state has none, or if it was installed right before a `restore`.
+        An installed policy stays if the state has none, or if it was installed right before a `restore`. The state's
+        policies last until the next reset with a seed.
 
         errors   ValueError for a state of another size, or from within episodes of another decision interval
         """
@@ -605,6 +644,8 @@ class BatchedMarket:
             )
         has_front_door = tables.front_door_of(self.scenario, self.dispatch) is not None
         self._write_tables(saved_state.with_own_costs(state, self.scenario, has_front_door=has_front_door))
+        self._is_restored[:] = True
+        self._restore_holds(state)
         if "settings" in state:  # one without them has only the tables
             self._restore_policies(state)
             for name, array in self.view_arrays.items():
@@ -656,6 +697,15 @@ class BatchedMarket:
         for index, quote in list(quotes.items()):
             self._write_quote(quote, [index])
 
+    def _restore_holds(self, state: State) -> None:
+        """Keep the caller's holds if the state has none. Those of an older state are from `always_on`."""
+        if not self._is_held.any():
+            self._is_held[:], self._hold_check = self._own_is_held, self._own_hold_check
+        elif state.get("has_hold_check", True):
+            self._hold_check = self._own_hold_check or pkgutil.resolve_name(_ALWAYS_ON_CHECK)()
+        else:
+            self._hold_check = None
+
     def _restore_policies(self, state: State) -> None:
         """Restore what `install` sets outside the tables: the quotes, and the supervisor."""
         self._pinned |= self._unplayed
@@ -682,15 +732,34 @@ class BatchedMarket:
         if keeps_supervisor:
             self.supervisor.forget()
         elif "supervisor" in state:
-            self.supervisor = self.supervisor or pkgutil.resolve_name(_SUPERVISOR)(self, policies=())
+            if not (self.supervisor and self.supervisor.is_in(state)):  # the caller's stays as it is, for the next seed
+                self._supervisor = pkgutil.resolve_name(_SUPERVISOR)(self, policies=())
             self.supervisor.restore(self, state)
         elif saved_state.from_json(state["settings"]).get("env.limits.as_trained"):  # no policy was installed yet
-            self.supervisor = None
+            self._supervisor = None
+
+    def _drop_restored_policies(self, networks: list[int]) -> None:
+        """Give restored networks the quotes, controllers and holds that the caller has set, or those of a new batch."""
+        restored = [n for n in networks if self._is_restored[n]]
+        for n, p in product(restored, range(self.providers)):
+            index = n * self.providers + p
+            put(self.records.node[index], "paper_rules", int(self._own_paper_rules[n, p]))
+            self._write_quote(self._own_quotes.get(index, QuoteFunction()), [index])
+            if index not in self._own_quotes:
+                del self._quotes[index]
+        self._installed |= {index for index in self._own_quotes if index // self.providers in restored}
+        self._is_held[restored] = self._own_is_held[restored]
+        self._is_restored[restored] = False
+        if restored and not self._is_restored.any():  # all networks share these
+            self._hold_check, self._supervisor = self._own_hold_check, self._own_supervisor
+            if self.supervisor:
+                self.supervisor.follow_policies()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
-        attributes = {name: getattr(self, name) for name in ("view_arrays", "_installed", "_unplayed", "_pinned")}
+        names = ["view_arrays", "_installed", "_unplayed", "_pinned", "_is_restored", "_hold_check"]
+        attributes = {name: value for name, value in vars(self).items() if name in names or name.startswith("_own_")}
         return _revive, (self._made_of, self._copy_tables(), self._quotes, self.supervisor), attributes
 
     def close(self) -> None:
@@ -737,6 +806,11 @@ def _revive(
     batch._write_tables(batch._fitted(state, {}))  # noqa: SLF001 - of this module
     batch._set_quotes(quotes or {})  # noqa: SLF001
     batch._installed = frozenset(quotes or ())  # noqa: SLF001 - older pickles do not say
+    batch._own_quotes = dict(quotes or {})  # noqa: SLF001 - nor this
+    batch._own_paper_rules[:] = state["node"]["paper_rules"].reshape(batch.networks, -1)  # noqa: SLF001
+    if batch._is_held.any():  # noqa: SLF001 - in an older pickle, by `always_on`
+        batch._own_is_held[:] = batch._is_held  # noqa: SLF001
+        batch._hold_check = batch._own_hold_check = pkgutil.resolve_name(_ALWAYS_ON_CHECK)()  # noqa: SLF001
     batch.supervisor = supervisor
     batch.needs_seed = True
     return batch

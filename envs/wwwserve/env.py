@@ -177,6 +177,9 @@ their hardware, regions and demand. The other providers stay offline.
 * `reset(seed=s, options={"episode": i})` starts episode i of `wwwserve evaluate first_seed=s`, counting from 0. Repeated calls of
   `reset()` do not reach these episodes. Other options have no effect, and emit a warning.
 
+An installed quote outlasts every reset. Under a target, an installed `always_on` keeps idle engines on in the running episode, and
+in each later one in which it chooses their actions.
+
 A copy of a seeded environment plays the same episodes as the original, and warns if you reset it without a seed. SuperSuit's
 `concat_vec_envs_v1` makes such copies, so call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its `venv`).
 
@@ -191,6 +194,9 @@ vector environment, save and restore its `batch`.
 
 To continue with another policy, install it after `restore`. One that you install right before a `restore` stays until you install
 another. An installed policy also stays if the state has none. A warning says which applies whenever the two differ.
+
+A restored policy, including its quote, lasts until the next `reset(seed=s)`. That starts the episode of a new environment
+with what you have installed in this one. Resets without a seed, including automatic ones, continue with the state's policy.
 
 An environment with other settings applies its own reward and market terms at once. The restored episode keeps what its reset has
 set, such as hardware, demand and a target, and a warning names each such setting that differs. Another decision interval

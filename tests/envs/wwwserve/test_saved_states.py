@@ -21,6 +21,7 @@ from wwwserve.market.quote_weights import formula_cost
 SHORT = {"env.horizon_s": 160, "env.arrivals_until_s": 160, "env.providers.0.demand": {"schedule": [[160, 0.3, 0.9]], "shift_s": 0}}
 HANDS_OVER = {"env.limits.as_trained": True, "env.engine_slowdown": 3, "env.horizon_s": 900, "env.arrivals_until_s": 900}
 HANDS_OVER["env.providers.0.demand"] = {"schedule": [[900, 0.3, 0.6]], "shift_s": 0}
+TARGET = {"env.limits.target_attainment": 0.99}
 KEEP = [4, 2, 4, 2]
 SETTINGS = [
     {},
@@ -335,13 +336,91 @@ def test_a_pickled_policy_with_a_former_note_on_its_quote_opens():
     assert note.name == "mine"
 
 
-def test_the_engines_of_always_on_stay_exempt_from_release_in_later_episodes():
-    batch = batch_of({"env.limits.target_attainment": 0.99}, 0)
-    wwwserve.mix_policies("pricing_rule", {1: "always_on"}, 3).install(batch)
+def held_after(batch, policy, steps):
+    for _ in range(steps):
+        batch.step(policy.player_in(batch).act(batch.observations.reshape(6, -1), batch.masks.reshape(6, -1)))
+    return np.isinf(batch.world.node["keep_until_s"]).tolist()
+
+
+def restored_anew(batch):
+    other = batch_of(TARGET, 9)
+    other.restore(stored(batch.save()))
+    return other
+
+
+@pytest.mark.parametrize("form", [lambda batch: batch, copy.deepcopy, restored_anew])
+@pytest.mark.parametrize("successor", [None, "constant:4-2-4-2", "constant:4-1-0-2"])
+def test_the_engines_of_always_on_are_exempt_from_release_in_the_episodes_that_it_plays(form, successor):
+    batch, mix = batch_of(TARGET, 0), wwwserve.mix_policies("random", {1: "always_on"}, 3)
+    mix.install(batch)
     batch.reset(1)
-    assert np.isinf(batch.world.node["keep_until_s"]).tolist() == [False, True, False] * 2
-    line(turn_of_batch, batch, 0, 4)  # which ends the first network's episode
-    assert np.isinf(batch.world.node["keep_until_s"]).tolist() == [False, True, False] * 2
+    assert held_after(batch, mix, 4)[3:] == [False, True, False]  # and the first network's episode has ended
+    player = wwwserve.load(successor) if successor else mix
+    assert held_after(form(batch), player, 1) == [False, not successor, False, False, True, False]
+
+
+def test_another_policy_with_the_levels_of_always_on_gets_no_hold():
+    batch, policy = batch_of(TARGET, 0), wwwserve.load("always_on")
+    policy.install(batch)
+    assert all(held_after(batch, policy, 1))
+    batch.reset(1)
+    assert not any(held_after(batch, wwwserve.load("always_on"), 1))
+
+
+def test_a_hold_of_the_caller_lasts_whoever_plays():
+    batch = batch_of(TARGET, 0)
+    batch.hold_engines([True, False, False])
+    for one in copy.deepcopy(batch), restored_anew(batch):
+        assert held_after(one, wwwserve.load("random"), 9) == [True, False, False] * 2
+
+
+@pytest.mark.filterwarnings("ignore:saved state")
+@pytest.mark.parametrize(
+    ("interface", "saved", "installed"),
+    [
+        ("parallel", "ppo_router", None),
+        ("aec", "paper", "ppo_router"),
+        ("batch", "always_on", None),
+        ("gymnasium", "ppo_router", "paper"),
+        ("sb3", "paper", None),
+        ("provider", "ppo_router", None),
+    ],
+)
+def test_a_seed_ends_the_policies_of_a_restored_state(interface, saved, installed):
+    make, holder, turn = INTERFACES[interface]
+    teacher, env, new = (make(TARGET | {"env.limits.as_trained": True}, 0) for _ in range(3))
+    wwwserve.load(saved).install(teacher)
+    for one in (env, new) if installed else ():
+        wwwserve.load(installed).install(one)
+    for one in teacher, env:
+        line(turn, one, 0, 2)
+    holder(env).restore(stored(holder(teacher).save()))
+    line(turn, env, 0, 2)
+    results = []
+    for one in new, env, copy.deepcopy(env):
+        batch = getattr(holder(one), "batch", holder(one))
+        (batch if interface == "sb3" else one).reset(seed=1)
+        results.append((line(turn, one, 1, 6), batch.supervisor and batch.supervisor.save()["supervisor"].item()))
+    assert results[0] == results[1] == results[2]
+
+
+def test_a_seed_for_some_networks_leaves_the_others_their_restored_quote():
+    batch = batch_of(TARGET, 0)
+    wwwserve.load("ppo_router").install(batch)
+    batch = restored_anew(batch)
+    batch.reset(1, only=np.array([True, False]))
+    assert batch.world.quoter["weights"].any(axis=1).tolist() == [False] * 3 + [True] * 3
+
+
+def test_a_seed_gives_a_handover_the_draws_of_its_policy_again():
+    env, policy = started(made(overrides=HANDS_OVER), 0), wwwserve.load("ppo_router")
+    policy.install(env)
+    state = env.save()
+    env.step(env.actions_of(policy.player.act(env.batch.observations[0], env.batch.masks[0])))
+    expected = env.save()["supervisor_draws"]
+    env.restore(state)
+    assert env.save()["supervisor_draws"] != expected
+    assert started(env, 1).save()["supervisor_draws"] == expected
 
 
 class Locked:

@@ -1,0 +1,55 @@
+"""Tells a market where `always_on` still plays, since only there are engines exempt from release under a target."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.agents.policies.adapters import OnOrOff
+from wwwserve.agents.policies.built_in import RulePolicy
+from wwwserve.agents.policies.interface import HEADS, Actions, Policy
+from wwwserve.agents.policies.rules import RULES
+from wwwserve.market.observation import AT, FLEET_VERSION, SIZE_BY_VERSION
+
+
+def is_always_on(policy: Policy) -> bool:
+    return isinstance(policy, RulePolicy) and policy.name == "always_on"
+
+
+class AlwaysOnCheck:
+    """A provider plays `always_on` if its installed policy has decided since the last step, and the step has that policy's levels.
+
+    If that object has never decided, another may play for it, such as in another process. Then an episode's first levels count.
+    """
+
+    def __init__(self, policies: Sequence[Policy] = ()) -> None:
+        """Take the installed policy of each provider of a network, if they are at hand."""
+        self._policies = {
+            provider: policy for provider, policy in enumerate(policies) if isinstance(policy, RulePolicy) and is_always_on(policy)
+        }
+        self._at_install = self._at_last_step = self._decisions()
+
+    def _decisions(self) -> dict[int, int]:
+        return {provider: policy.decisions for provider, policy in self._policies.items()}
+
+    def __call__(
+        self, observations: np.ndarray, masks: np.ndarray, levels: Actions, is_new: NDArray[np.bool_]
+    ) -> NDArray[np.bool_]:
+        """Return who plays it in a step, (networks, providers); `is_new`, (networks,), tells whose episode begins."""
+        may_play = is_new[:, None] & (observations[..., AT.online] > 0.0)
+        decisions = self._decisions()
+        for provider, count in decisions.items():
+            if count != self._at_install[provider]:
+                may_play[:, provider] = count != self._at_last_step[provider]
+        self._at_last_step = decisions
+        if not may_play.any():
+            return may_play
+        rule = RulePolicy("always_on", RULES["always_on"])
+        player = OnOrOff(rule) if observations.shape[-1] == SIZE_BY_VERSION[FLEET_VERSION] else rule
+        expected = player.act(observations.reshape(len(levels), -1), masks.reshape(len(levels), -1))
+        return may_play & (levels[:, :HEADS] == expected[:, :HEADS]).all(axis=1).reshape(may_play.shape)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy has no policies, since nobody would ask their copies."""
+        return type(self), ()
