@@ -8,6 +8,7 @@ import json
 import re
 import time
 from http import HTTPStatus
+from itertools import islice
 from typing import Any
 
 import orjson
@@ -50,6 +51,8 @@ _DONE = b"data: [DONE]", b"data:[DONE]"
 _GREETING_S = 0.5
 """Wall-clock seconds in which a comment waits with the headers, so that an error soon after it still has its status."""
 _UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
+_FINISHED = re.compile(rb'"finish_reason": ?"[^"]')
+_WITHOUT_TEXT = frozenset({"index", "role", "finish_reason"})
 _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
 _QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamResponse.*'code': ([45]\d\d)}}", re.DOTALL)
@@ -123,13 +126,13 @@ def has_output(event: bytes) -> bool:
     choices = found.get("choices")
     if not isinstance(choices, list):
         return found.get("type") not in (*NO_OUTPUT, "message_start", "ping")
-    for choice in choices:
-        if not isinstance(choice, dict) or choice.get("finish_reason"):
-            return True
-        delta = choice.get("delta", choice)
-        if not isinstance(delta, dict) or any(value for name, value in delta.items() if name not in {"index", "role"}):
-            return True
-    return False
+    return any(not _is_empty(choice) or choice.get("finish_reason") for choice in choices)
+
+
+def _is_empty(choice: Any) -> bool:
+    """Return whether a choice of an event adds nothing to its text."""
+    delta = choice.get("delta", choice) if isinstance(choice, dict) else None
+    return isinstance(delta, dict) and not any(value for name, value in delta.items() if name not in _WITHOUT_TEXT)
 
 
 class AnswerEvents:
@@ -151,6 +154,8 @@ class AnswerEvents:
         self._since_s = time.monotonic()
         self._used: dict[int, int] = {}  # tokens of each choice by the engine's count
         self._open: set[int] = set()  # choices that have begun, and have no finish reason yet
+        self._ended: set[int] = set()  # choices that have had one; nothing opens them again
+        self._unread_ends = 0  # finish reasons in events that are too long to parse, whose choices stay in `_open`
         self._closing = b""  # an event with a finish reason, which waits for the fields _OF_THE_LAST
         self.began = False
         """Whether the client has got anything."""
@@ -161,6 +166,10 @@ class AnswerEvents:
     def has_role(self) -> bool:
         """Whether the role of a chat's message has come. /v1/responses sends its first events at once."""
         return bool(self._open) and self._job.path != RESPONSES
+
+    @property
+    def _has_open_choice(self) -> bool:
+        return len(self._open) > self._unread_ends
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
@@ -175,13 +184,13 @@ class AnswerEvents:
         """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
         rest = bytes(self._rest)
         is_torn = self._open and not _LAST.search(rest) and parse_json_or_none(_content(rest[:_PARSED_BYTES])) is None
-        out = self._pass([] if is_torn else [rest]) + self.release()
+        out = self._pass([rest] if (rest or self._closing) and not is_torn else []) + self.release()
         if not self.began and self.error is None:
             if b"[DONE]" not in self._held:
                 self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
                 return b""
             out, self.began = self._held, True
-        if self._open and self.error is None:
+        if self._has_open_choice and self.error is None:
             self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
         return out
 
@@ -235,13 +244,28 @@ class AnswerEvents:
 
     def _is_abort(self, event: bytes, *, has_begun: bool) -> bool:
         """For a choice that it aborts before its first token, vLLM states no reason, and still ends the stream properly."""
-        path = self._job.path
         if event.find(self._abort_marker) < 0:
-            lacks_reason = self._open and self._attempt.ended_choices if has_begun else not self._attempt.tokens
-            return bool(self._is_vllm and event.startswith(_DONE) and (lacks_reason or lacks_choice(self._job)))
+            if not (self._is_vllm and event.startswith(_DONE)):
+                return False
+            lacks_reason = self._has_open_choice and self._attempt.ended_choices if has_begun else not self._attempt.tokens
+            return bool(lacks_reason or lacks_choice(self._job))
+        path = self._job.path
         if path in (RESPONSES, MESSAGES) and len(event) <= _PARSED_BYTES:
-            return is_aborted(parse_json_or_none(_content(event)), is_vllm=self._is_vllm, has_output=has_begun)
-        return has_aborted_choice(path, event)
+            content = parse_json_or_none(_content(event))
+            return not self._ended and is_aborted(content, is_vllm=self._is_vllm, has_output=has_begun)
+        return has_aborted_choice(path, event) and not self._aborts_only_ended(event)
+
+    def _aborts_only_ended(self, event: bytes) -> bool:
+        """Return whether the choice that an event aborts has had its finish reason before."""
+        match parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else None:
+            case {"choices": [{"index": int(index)}]} if not self._unread_ends:
+                return index in self._ended
+        return self._is_finished
+
+    @property
+    def _is_finished(self) -> bool:
+        """Whether all choices of the request have had their finish reasons."""
+        return len(self._ended) + self._unread_ends >= self._choices and not self._has_open_choice
 
     def _keeps_alive(self, event: bytes) -> bool:
         """If an event is the comment of an engine that takes its time, send one to the receiver and return True."""
@@ -269,10 +293,10 @@ class AnswerEvents:
         if not isinstance(choices, list):
             self._count_other(event, content if isinstance(content, dict) else {})
             return self.release() + self._cost_comment(event) + event
-        index, is_closing = self._follow(choices)
-        if choices:
-            self._attempt.is_complete = is_closing and self._job.facts.choices == 1
         usage = content.get("usage")
+        if usage and choices and self._attempt.ended_choices and self._is_finished and all(map(_is_empty, choices)):
+            choices = []  # gateways such as LiteLLM put an empty choice into the event with the usage of the whole answer
+        index, is_closing = self._follow(choices)
         if not usage:
             self._attempt.tokens += not self._used
         elif choices:
@@ -307,19 +331,35 @@ class AnswerEvents:
                 if is_closing:
                     self._open.discard(index)
                     self._attempt.ended_choices += 1
-                elif len(self._open) < MOST_CHOICES:
+                    if len(self._ended) < MOST_CHOICES:
+                        self._ended.add(index)
+                elif index not in self._ended and len(self._open) < MOST_CHOICES:
                     self._open.add(index)
+        if choices and self._attempt.ended_choices:
+            self._attempt.is_complete = self._choices == 1 and (is_closing or self._is_finished)
         return index, is_closing
+
+    def _follow_unread(self, event: bytes) -> None:
+        """Count the finish reasons of an event without parsing it."""
+        ends = sum(1 for _ in islice(_FINISHED.finditer(event), MOST_CHOICES))
+        self._unread_ends += ends
+        self._attempt.ended_choices += ends
+        if ends and self._choices == 1:
+            self._attempt.is_complete = True
 
     def _count_other(self, event: bytes, content: dict[str, Any]) -> None:
         """Count an event without choices: of /v1/responses, of /v1/messages, [DONE], or one that is not understood."""
         attempt, kind = self._attempt, content.get("type")
         is_named = self._job.path in (RESPONSES, MESSAGES)
+        if not is_named and (len(event) > _PARSED_BYTES or not (content or event.startswith(_DONE))):  # also a piece of a long one
+            self._follow_unread(event)
         if kind == "content_block_delta" or (DELTA if is_named else HAS_DATA).search(event):
             attempt.tokens += not self._used
         elif _LAST.search(event):
             self._open.clear()
             attempt.is_complete = True
+        if kind == "message_delta" and isinstance(delta := content.get("delta"), dict) and delta.get("stop_reason"):
+            self._ended.add(0)
         if kind in ("response.created", "message_start"):
             self._open.add(0)
             if isinstance(message := content.get("message"), dict):

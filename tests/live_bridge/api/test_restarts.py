@@ -13,7 +13,7 @@ from live_bridge.execution.aborts import AnswerAborted
 from live_bridge.execution.answer_events import AnswerEvents, check_whole
 from live_bridge.execution.attempt import is_proxy_error
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import RequestInfo
+from live_bridge.execution.request import LAST_USAGE, NO_LAST_USAGE, NO_USAGE, RequestInfo
 from tests.live_bridge.api.sites import CHAT, MESSAGES, RESPONSES, TEXT, buyer_and_seller, events_of, site, until
 from tests.live_bridge.real_nodes import EVENTS, JSON, PATIENCE_S, status
 
@@ -231,6 +231,77 @@ def test_which_streams_are_aborted(events, is_vllm, is_aborted):
     for event in events.split(b"\n\n")[:-1]:
         reader.feed(event + b"\n\n")
     assert isinstance(reader.error, AnswerAborted) == is_aborted
+
+
+USAGE = {"usage": {"prompt_tokens": 5, "completion_tokens": 7}}
+LONG = "a" * (1 << 20)
+BOTH = sse(WORD, choice(index=1, content=" b"))
+STOP, OTHER_STOP = sse(choice("stop")), sse(choice("stop", 1))
+
+
+def read(stream, choices=1, path=CHAT, piece_bytes=1 << 16, **options):
+    """Return the reader of a whole stream from vLLM, its attempt, and what the client gets."""
+    body = json.dumps({"prompt": ["a"] * choices}).encode()
+    job = InFlightRequest("a", path, [], body, RequestInfo(1, 1, stream=True, model="", most=1, tier=0, choices=choices), 0.0)
+    reader = AnswerEvents(job, is_vllm=True, **options)
+    sent = b"".join(reader.feed(stream[at : at + piece_bytes]) for at in range(0, len(stream), piece_bytes))
+    return reader, job.attempt, sent + reader.finish()
+
+
+FINISHED = {
+    "usage with an empty choice": (1, sse(WORD) + STOP + sse(choice() | USAGE)),
+    "an empty choice": (1, sse(WORD) + STOP + sse(choice())),
+    "a late abort": (1, sse(WORD) + STOP + sse(choice("abort"))),
+    "an empty choice amid another": (2, BOTH + STOP + sse(choice()) + OTHER_STOP + sse(choice() | USAGE)),
+    "a long last event": (1, sse(WORD, choice("stop", content=LONG))),
+    "an empty choice after a long last event": (1, sse(WORD, choice("stop", content=LONG), choice() | USAGE)),
+    "a long last event of one choice": (2, BOTH + sse(choice("stop", content=LONG)) + OTHER_STOP),
+    "a long only event of one choice": (2, sse(choice("stop", content=LONG)) + OTHER_STOP),
+    "a long event after the end": (1, sse(WORD) + STOP + sse(choice(content=LONG) | USAGE)),
+    "a last event in pieces": (2, BOTH + STOP + sse(choice("stop", 1, content=LONG * 2 + LONG[:99_000]))),
+}
+
+
+@pytest.mark.parametrize("name", FINISHED)
+def test_a_finished_choice_stays_finished(name, monkeypatch):
+    monkeypatch.setattr(answer_events, "MOST_EVENT", 2 * len(LONG))
+    choices, stream = FINISHED[name]
+    for path, end in product((CHAT, TEXT), (DONE, b"")):
+        reader, attempt, sent = read(stream + end, choices, path)
+        assert reader.error is None and attempt.ended_choices >= choices
+        assert attempt.is_complete or (choices > 1 and not end)
+        assert sha256(sent).digest() == sha256(stream + end).digest()
+
+
+@pytest.mark.parametrize("end", [DONE, sse(choice("abort", 1))], ids=["no reason", "abort"])
+@pytest.mark.parametrize("text", ["", LONG], ids=["short", "long"])
+def test_a_finished_choice_does_not_finish_another(text, end):
+    reader, _, _ = read(BOTH + sse(choice("stop", content=text), choice() | USAGE) + end, 2)
+    assert isinstance(reader.error, AnswerAborted)
+
+
+@pytest.mark.long
+async def test_usage_with_an_empty_choice_is_a_success_if_it_is_sold_or_skips_the_scheduler(tmp_path):
+    async with buyer_and_seller(tmp_path, 1) as (buyer, seller):
+        seller.engines[0].script = streaming(sse(*[WORD] * 7), STOP, sse(choice() | USAGE), DONE)
+        for origin, path in (buyer, CHAT), (seller, "/invocations"):
+            _, text, record = await post(origin, path, stream=True, stream_options={"include_usage": True})
+            assert (record["outcome"], record["output_tokens"]) == ("success", 7), path
+            assert text.endswith(DONE) and b"completion_tokens" in text, path
+
+
+def test_a_message_that_has_a_stop_reason_stays_finished():
+    ends = [{"type": "message_delta", "delta": {"stop_reason": reason}} for reason in ("end_turn", None)]
+    stream = sse({"type": "message_start", "message": {}}, {"type": "content_block_delta"}, *ends, {"type": "message_stop"})
+    assert read(stream, path=MESSAGES)[0].error is None
+
+
+@pytest.mark.parametrize("usage", [NO_USAGE, NO_LAST_USAGE, LAST_USAGE])
+def test_usage_with_an_empty_choice_counts_the_whole_answer_and_reaches_only_a_client_that_has_asked(usage):
+    answer, last = BOTH + STOP + OTHER_STOP, sse(choice() | USAGE)
+    _, attempt, sent = read(answer + last + DONE, 2, usage=usage)
+    assert attempt.tokens == 7
+    assert sent == answer + (last if usage == LAST_USAGE else b"") + DONE
 
 
 @pytest.mark.parametrize(
