@@ -46,6 +46,7 @@ WITHOUT_DEEP_GEMM = {"VLLM_USE_DEEP_GEMM": "0"}
 _PREFIX_WORD = re.compile(r"(.*/)?(env|nice|numactl|taskset)|-.*|[\d,-]+|\w+=.*")
 """Of the programs that may precede vLLM and hide no change of its environment, and of their arguments."""
 _CHANGES_TOOLKIT = re.compile(rb"CUDA_HOME|CUDA_PATH|DG_JIT|\bPATH=|\b(source|module|conda|mamba) |^\s*\. ", re.MULTILINE)
+_OUT_OF_MEMORY = re.compile("out.?of.?memory", re.IGNORECASE)
 _FINDS_VLLM = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('vllm'))"
 _PACED_MAIN = str(Path(__file__).with_name("paced") / "__main__.py")
 
@@ -182,13 +183,17 @@ def _find_nvcc(variables: Mapping[str, str]) -> str | None:
     return shutil.which("nvcc", path=os.pathsep.join(folders))
 
 
-@cache
 def _nvcc_release(nvcc: str) -> tuple[int, ...]:
-    """Return () if it does not run."""
+    """Return () if it does not run. That is not cached, since a busy host may be the cause."""
     with suppress(OSError, subprocess.SubprocessError):
-        if release := re.search(rb"release (\d+)\.(\d+)", subprocess.check_output([nvcc, "--version"], timeout=5.0)):
+        if release := re.search(rb"release (\d+)\.(\d+)", _version_output(nvcc)):
             return tuple(map(int, release.groups()))
     return ()
+
+
+@cache
+def _version_output(program: str) -> bytes:
+    return subprocess.check_output([program, "--version"], timeout=5.0)
 
 
 def launch_args(engine: EngineSettings) -> list[str]:
@@ -216,7 +221,8 @@ class DeepGemmFallback:
     """Decides which starts of an engine go without DeepGEMM.
 
     An owner's script is first trusted to select a toolkit that can compile it. It may hide vLLM's output and exit status,
-    so on a host without such a toolkit, any failed start is a reason to try without.
+    so on a host without such a toolkit, any failed start is a reason to try without. That lasts for one start, even if it
+    serves: a GPU that was busy may just have become free. Only output that blames DeepGEMM turns it off for good.
     """
 
     def __init__(self) -> None:
@@ -224,29 +230,34 @@ class DeepGemmFallback:
         self._args: Sequence[str] = ()  # of the latest start
         self._log = Path()
         self._is_starting = False
-        self._is_needed = False  # by the engine's output, or since it has served without
+        self._is_without = False  # the latest start
+        self._is_needed = False  # by the engine's output
 
     def record_start(self, args: Sequence[str], log: Path) -> None:
+        """Call this after the start has taken `variables`."""
         self._args, self._log, self._is_starting = args, log, True
+        self._is_without = bool(self.variables)
+        if not self._is_needed:
+            self.variables = {}
 
     def record_serving(self) -> None:
-        if self._is_starting:
-            self._is_needed = bool(self.variables)
-        elif not self._is_needed:  # a command has reported a failure, but the engine runs
+        if not self._is_needed:  # a command may have reported a failure, although the engine runs
             self.variables = {}
         self._is_starting = False
 
     def record_failed_start(self) -> bool:
-        """Return whether the next start is the try without DeepGEMM. If that fails too, the cause is another, and it is undone."""
+        """Return whether the next start is the try without DeepGEMM. If that fails too, the cause is another."""
         was_starting, self._is_starting = self._is_starting, False
-        if not was_starting or self._is_needed:
+        if not was_starting or self._is_without:
             return False
-        if self.variables:
-            self.variables = {}
-        elif blames_deep_gemm(self._log):
+        if blames_deep_gemm(self._log):
             self.record_end()
         elif self._is_unset and not can_compile_deep_gemm(environment_of(self._args) | _assigned(self._args)):
-            LOG.warning("%s: the start has failed, and this host has no nvcc 12.9; the next has VLLM_USE_DEEP_GEMM=0", self._log)
+            LOG.warning(
+                "%s: the start has failed, and this host has no nvcc 12.9; the next has VLLM_USE_DEEP_GEMM=0. "
+                "If every start needs that, set it yourself",
+                self._log,
+            )
             self.variables = WITHOUT_DEEP_GEMM
         return bool(self.variables)
 
@@ -254,7 +265,8 @@ class DeepGemmFallback:
         """Read the output of a run that has ended: DeepGEMM also compiles kernels while the engine serves."""
         if not self._is_needed and blames_deep_gemm(self._log) and self._is_unset:
             LOG.warning("%s: DeepGEMM has failed, so the engine is launched with VLLM_USE_DEEP_GEMM=0", self._log)
-            self.variables, self._is_needed = WITHOUT_DEEP_GEMM, True
+            self.variables = WITHOUT_DEEP_GEMM
+            self._is_needed = not _OUT_OF_MEMORY.search(first_error(self._log))  # another process may hold the GPU
 
     @property
     def _is_unset(self) -> bool:

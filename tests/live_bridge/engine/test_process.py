@@ -257,9 +257,12 @@ def without_nvcc(tmp_path: Path, monkeypatch) -> None:
 
 STARTS = {
     "a cause that the try does not remove": ("sh start.sh", "", "fails fails fails fails", "- 0 - 0"),
-    "it serves without": ("sh start.sh", "", "fails serves fails fails", "- 0 0 0"),
+    "it serves without": ("sh start.sh", "", "fails serves serves fails serves", "- 0 - - 0"),
+    "nobody reports how the try ends": ("sh start.sh", "", "fails unknown fails unknown", "- 0 - 0"),
+    "it serves after the blame": ("sh start.sh", "RuntimeError: deep_gemm", "fails serves serves", "- 0 0"),
     "it has served with": ("sh start.sh", "", "serves fails fails serves", "- - 0 -"),
     "the output blames it": ("sh start.sh", "RuntimeError: deep_gemm", "fails fails fails", "- 0 0"),
+    "its GPU is full": ("sh start.sh", "RuntimeError: deep_gemm: CUDA_ERROR_OUT_OF_MEMORY", "fails serves serves", "- 0 -"),
     "the user has set it": ("env VLLM_USE_DEEP_GEMM=1 sh start.sh", "RuntimeError: deep_gemm", "fails fails", "- -"),
     "it is off from the start": ("vllm serve m", "", "fails fails", "- -"),
     "it can be compiled": ("env DG_JIT_NVCC_COMPILER=./nvcc sh start.sh", "", "fails fails", "- -"),
@@ -278,8 +281,19 @@ def test_a_failed_start_is_followed_by_one_without_deep_gemm(tmp_path: Path, nam
     for result in results.split():
         settings.append(fallback.variables.get("VLLM_USE_DEEP_GEMM", "-"))
         fallback.record_start([arg.replace("./nvcc", str(nvcc)) for arg in args.split()], log)
-        (fallback.record_serving if result == "serves" else fallback.record_failed_start)()
+        if result != "unknown":
+            (fallback.record_serving if result == "serves" else fallback.record_failed_start)()
     assert settings == expected.split()
+
+
+@pytest.mark.usefixtures("without_nvcc")
+def test_an_nvcc_that_has_failed_once_is_asked_again(tmp_path: Path, monkeypatch) -> None:
+    nvcc = tmp_path / "nvcc"
+    nvcc.touch(0o755)
+    monkeypatch.setenv("DG_JIT_NVCC_COMPILER", str(nvcc))
+    for script, setting in ("exit 1", "0"), ("echo 'release 13.0'", None):
+        nvcc.write_text(f"#!/bin/sh\n{script}")
+        assert environment_of(["vllm", "serve", "m"]).get("VLLM_USE_DEEP_GEMM") == setting
 
 
 @pytest.mark.usefixtures("without_nvcc")
