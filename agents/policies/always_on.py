@@ -48,7 +48,7 @@ class AlwaysOnCheck:
         rule = RulePolicy("always_on", RULES["always_on"])
         player = OnOrOff(rule) if observations.shape[-1] == SIZE_BY_VERSION[FLEET_VERSION] else rule
         expected = player.act(observations.reshape(len(levels), -1), masks.reshape(len(levels), -1))
-        return may_play & (levels[:, :HEADS] == expected[:, :HEADS]).all(axis=1).reshape(may_play.shape)
+        return np.asarray(may_play & (levels[:, :HEADS] == expected[:, :HEADS]).all(axis=1).reshape(may_play.shape))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy has no policies, since nobody would ask their copies."""
