@@ -11,10 +11,12 @@ RUN pip install --no-cache-dir './node[calibrate]'
 
 # the default data folder is the volume; group 0 may write it, since OpenShift runs images under any user id of that group
 RUN ln -s /var/lib/wwwserve/node .live_bridge \
+    && ln -s /var/lib/wwwserve/node /wwwserve-data \
     && chgrp -R 0 /var/lib/wwwserve && chmod -R g=u /var/lib/wwwserve
 
 USER wwwserve
-VOLUME /var/lib/wwwserve/node
+# Docker mounts paths with fewer parts first, so under this name the volume cannot hide what an owner mounts
+VOLUME /wwwserve-data
 EXPOSE 9000
 
 # healthy while the node accepts requests and its engine responds; unlike urlopen, this asks no http_proxy

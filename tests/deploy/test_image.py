@@ -1,5 +1,6 @@
 """The Dockerfile and the Compose file, under real Docker."""
 
+import json
 import re
 
 import pytest
@@ -10,6 +11,9 @@ pytestmark = pytest.mark.deploy
 COMPOSE = "docker compose -f deploy/docker-compose.yaml"
 NODE, DATA = "wwwserve-node serve --engine fake", "--data-dir /var/lib/wwwserve/node"
 A, B, ALONE = 9000, 9001, 9100
+DEFAULT_FOLDER, DATA_FOLDER = "/opt/wwwserve/.live_bridge", "/var/lib/wwwserve/node"
+FORMER_LAYOUTS = {"0.14.0": "true", "0.15.0": f"ln -s {DATA_FOLDER} {DEFAULT_FOLDER}"}
+"""Both images declare DATA_FOLDER as their volume."""
 
 
 @pytest.fixture(scope="module")
@@ -20,6 +24,20 @@ def docker(guest):
     guest.run(f"{COMPOSE} up --build -d --wait && rm -r .live_bridge && cp -rT policies_trained/ppo_router /srv/mine")
     yield guest
     guest.run(f"docker rm -fv one; {COMPOSE} down -v")
+
+
+@pytest.fixture(scope="module")
+def former_images(docker):
+    """Today's node in the folders and volumes of earlier images, as `former:RELEASE`."""
+    for release, command in FORMER_LAYOUTS.items():
+        changes = f"-c 'VOLUME {DATA_FOLDER}' -c 'WORKDIR /opt/wwwserve' -c 'USER wwwserve' -c 'ENTRYPOINT [\"live_bridge\"]'"
+        docker.run(f"docker run --name layout -u 0 --entrypoint sh wwwserve-node -c 'rm {DEFAULT_FOLDER} && {command}'")
+        docker.run(f"docker export layout | docker import {changes} - former:{release} && docker rm -v layout")
+
+
+def identity(docker):
+    soon(lambda: docker.is_ready(ALONE))
+    return docker.run(f"curl -sf 127.0.0.1:{ALONE}/metrics | grep ^wwwserve_node_info")
 
 
 def wait_for_trade(docker):
@@ -67,6 +85,40 @@ def test_volumes_keep_the_identities(docker):
     before = docker.run(identities)
     docker.run(f"{COMPOSE} down && {COMPOSE} up -d --wait")
     assert docker.run(identities) == before
+
+
+@pytest.mark.usefixtures("former_images")
+@pytest.mark.parametrize(
+    ("release", "mount", "flags"),
+    [
+        pytest.param("0.14.0", f"/srv/data:{DEFAULT_FOLDER}", "", id="0.14.0, a folder at the default path"),
+        pytest.param("0.14.0", f"named:{DATA_FOLDER}", DATA, id="0.14.0, a volume at --data-dir"),
+        pytest.param("0.15.0", f"/srv/data:{DATA_FOLDER}", "", id="0.15.0, a folder behind the default path"),
+    ],
+)
+def test_an_upgraded_image_shows_the_data_that_its_owner_has_mounted(docker, release, mount, flags):
+    docker.run("docker rm -fv one; rm -rf /srv/data; install -d -o 1000 -g 1000 /srv/data")
+    start(docker, f"-v {mount} former:{release} serve --engine fake {flags}")
+    before = identity(docker)
+    assert stop(docker) == 0
+    start(docker, f"-v {mount} {NODE} {flags}")
+    assert identity(docker) == before
+
+
+@pytest.mark.usefixtures("former_images")
+def test_compose_keeps_the_anonymous_volume_of_a_former_image_if_the_service_lists_its_path(docker):
+    compose = "docker compose -p upgraded -f /srv/upgraded.yaml"
+    service = {"command": "serve --engine fake --listen 0.0.0.0:9000", "ports": [f"127.0.0.1:{ALONE}:9000"]}
+    docker.run("docker rm -fv one")
+    identities = set()
+    try:
+        for image in ({"image": "former:0.15.0"}, {"image": "wwwserve-node", "volumes": [DATA_FOLDER]}):
+            docker.write("/srv/upgraded.yaml", json.dumps({"services": {"node": service | image}}))
+            docker.run(f"{compose} up -d")
+            identities.add(identity(docker))
+    finally:
+        docker.run(f"{compose} down -v")
+    assert len(identities) == 1
 
 
 @pytest.mark.parametrize(
