@@ -5,20 +5,16 @@ import json
 import re
 import shlex
 import tempfile
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import redirect_stderr, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import cache, cached_property
-from itertools import cycle
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-import numpy as np
-
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.drift_check import DriftCheck
-from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.evaluation.episodes import Settings, Simulation, lineup_of, play_lineup
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
@@ -173,13 +169,10 @@ def training_inputs(run: RunConfig) -> list[Any]:
     return [*simulation_inputs(run), agents, *search, *run.mixture]
 
 
-def among(policy: "LoadedPolicy", population: Sequence[str], providers: int) -> "LoadedPolicy":
-    """Give the first provider a policy, and the others those of a population in turn."""
-    from wwwserve.agents.policies.policy import load, mix_policies
+def load_population(names: Sequence[str]) -> "list[LoadedPolicy]":
+    from wwwserve.agents.policies.policy import load
 
-    others = [load(name, seed=FIRST_SEED + index) for index, name in enumerate(population)]
-    seats = {provider: other for provider, other in zip(range(1, providers), cycle(others)) if other is not others[0]}
-    return mix_policies(others[0], seats | {0: policy}, providers)
+    return [load(name, seed=FIRST_SEED + index) for index, name in enumerate(names)]
 
 
 def population_facts(task: Task) -> dict[str, str]:
@@ -188,34 +181,25 @@ def population_facts(task: Task) -> dict[str, str]:
 
     if not task.others:
         return {}
-    among(load(ALONE), task.population, task.simulation.env.population)
+    lineup_of(load_population(task.population), {0: load(ALONE)}, task.simulation.env.population)
     return {"others": digest([[name, file_digests(Entrant(name))] for name in task.population], ())}
 
 
 def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: str | list[str] | None = None) -> dict[str, Any]:
     """Play the first episodes of the protocol; returns the welfare of each, and sums over all. `others` is as in Task."""
-    if others:
-        policy = among(policy, [others] if isinstance(others, str) else others, simulation.env.population)
-    scored = 1 if others else None
-    welfare: list[float] = []
-    plain: dict[str, list[float]] = {"attainment": [], "gpu_cost": []}
-    counts: Counter[str] = Counter()
+    population = load_population([others] if isinstance(others, str) else others) if others else []
+    seats, scored = ({0: policy}, 1) if others else ({}, None)
     drift = DriftCheck()
-    for chunk in seed_chunks(simulation, episodes):
-        market = make_batch(simulation, policy, FIRST_SEED, chunk, record=simulation.env.buyers is not None)
-        trajectory = play_episodes(market, policy, drift.watch(market, policy))
-        welfare.extend(trajectory.rewards[:, :scored].sum(axis=1))
-        score = score_episodes(market, trajectory, providers=scored)
-        plain["attainment"].extend(score.attainment)
-        plain["gpu_cost"].extend(score.gpu_cost)
-        counts.update({name: int(values.sum()) for name, values in market.counters().items()})
+    played = play_lineup(simulation, population or policy, seats, FIRST_SEED, episodes, on_install=drift.watch)
     drift.warn()
+    score, counts = played.score(scored), played.counters
+    plain = {"attainment": score.attainment, "gpu_cost": score.gpu_cost}
     return {
-        "welfare": rounded(np.round(welfare, 3)),
-        **{name: rounded(np.round(values, 4)) for name, values in plain.items() if simulation.market.elastic},
-        "hosted": counts["offers_received"] - counts["offers_declined"],
-        "careless": counts["careless_answers"],
-        "duels": counts["duels_won"],
+        "welfare": rounded(played.rewards[:, :scored].sum(axis=1).round(3)),
+        **{name: rounded(values.round(4)) for name, values in plain.items() if simulation.market.elastic},
+        "hosted": int(counts["offers_received"].sum() - counts["offers_declined"].sum()),
+        "careless": int(counts["careless_answers"].sum()),
+        "duels": int(counts["duels_won"].sum()),
     }
 
 

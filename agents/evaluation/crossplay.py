@@ -2,28 +2,21 @@
 
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Annotated
 
-import numpy as np
 from rich.table import Table
 
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.drift_check import DriftCheck
-from wwwserve.agents.evaluation.episodes import (
-    Simulation,
-    check_size,
-    configure_for_policies,
-    make_batch,
-    play_episodes,
-    seed_chunks,
-)
+from wwwserve.agents.evaluation.episodes import Simulation, check_size, configure_for_policies, lineup_of, play_lineup, seed_chunks
 from wwwserve.agents.evaluation.output_files import check_output_folder
 from wwwserve.agents.evaluation.results import Array, quote_note, rounded, show
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
+from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.agents.progress import progress_bar
@@ -71,22 +64,19 @@ def lineup(settings: Settings, row: str, column: str) -> LoadedPolicy:
     """Load the policies of a cell, each with its own random draws and memory."""
     names = settings.policies if column == MIXED else [column]
     focal, *others = (replace(load(name, seed=settings.first_seed + i), name=name) for i, name in enumerate([row, *names]))
-    rest = [provider for provider in range(settings.env.population) if provider not in settings.focal]
-    places = {provider: others[i % len(others)] for i, provider in enumerate(rest) if i % len(others)}
-    return mix_policies(others[0], places | dict.fromkeys(settings.focal, focal), settings.env.population)
+    return lineup_of(others, dict.fromkeys(settings.focal, focal), settings.env.population)
 
 
 def play(settings: Settings) -> dict[tuple[str, str], Array]:
     """Return the mean reward of the focal providers in each episode, without the latency term, by row and column."""
     check_size(settings, "seeds", settings.seeds, 0)
     cells = {cell: lineup(settings, *cell) for cell in product(settings.policies, [*settings.policies, MIXED])}
-    chunks, rewards = seed_chunks(settings, settings.seeds), {cell: np.zeros(settings.seeds) for cell in cells}
-    drift = DriftCheck()
-    with progress_bar("crossplay", len(cells) * len(chunks) * settings.env.steps) as advance:
-        for (cell, policy), chunk in product(cells.items(), chunks):
-            market = make_batch(settings, policy, settings.first_seed, chunk, record=False)
-            played = play_episodes(market, policy, drift.watch(market, policy, advance))
-            rewards[cell][chunk] = played.rewards[:, settings.focal].mean(axis=1)
+    drift, rewards = DriftCheck(), {}
+    with progress_bar("crossplay", len(cells) * len(seed_chunks(settings, settings.seeds)) * settings.env.steps) as advance:
+        watch = partial(drift.watch, callback=advance)
+        for cell, policy in cells.items():
+            played = play_lineup(settings, policy, {}, settings.first_seed, settings.seeds, on_install=watch)
+            rewards[cell] = played.rewards[:, settings.focal].mean(axis=1)
     drift.warn()
     return rewards
 

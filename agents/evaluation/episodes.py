@@ -1,9 +1,10 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from itertools import cycle
+from typing import TYPE_CHECKING, Annotated, TypeAlias, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -33,8 +34,11 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 
 Chosen = TypeVar("Chosen", bound=Simulation)
 OnActions = Callable[[np.ndarray], None]
+Others: TypeAlias = "LoadedPolicy | Sequence[LoadedPolicy]"
 OnBatch = Callable[["BatchedMarket", str, int], OnActions | None]
 """Gets a new batch, the name of its policy and the index of its first episode."""
+OnInstall = Callable[["BatchedMarket", "LoadedPolicy"], Callable[[], None] | None]
+"""Gets a batch and the policy that has been installed there. What it returns is called after each step."""
 WEALTH_SAMPLES = 150
 _SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
 _TABLE_ROW_BYTES = 1000
@@ -254,13 +258,13 @@ def play_episodes(
     on_step: Callable[[], None] | None = None,
     on_actions: OnActions | None = None,
     *,
-    on_install: Callable[[], None] | None = None,
+    on_install: OnInstall | None = None,
 ) -> Trajectory:
     """Run a policy for all providers of all networks for one episode; `on_step` and `on_actions` follow each step."""
     uninstalled = policy.uninstalled
     policy.install(market)
     if on_install is not None:
-        on_install()
+        on_step = on_install(market, policy) or on_step
     shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
     trajectory = Trajectory(
         np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape[:2], 2)), np.zeros(shape[:2])
@@ -293,10 +297,9 @@ def play_episodes(
     return trajectory
 
 
-def welfare_by_episode(simulation: Simulation, policy: "LoadedPolicy", seed: int, episodes: int) -> NDArray[np.float64]:
+def welfare_by_episode(simulation: Simulation, policy: "LoadedPolicy", seed: int, episodes: int | range) -> NDArray[np.float64]:
     """Play the episodes of `run_seeds`, without recording their requests."""
-    markets = (make_batch(simulation, policy, seed, chunk, record=False) for chunk in seed_chunks(simulation, episodes))
-    return np.concatenate([play_episodes(market, policy).rewards.sum(axis=1) for market in markets])
+    return np.asarray(play_lineup(simulation, policy, {}, seed, episodes).rewards.sum(axis=1))
 
 
 @dataclass(frozen=True)
@@ -310,13 +313,64 @@ class Score:
 
 def score_episodes(market: "BatchedMarket", trajectory: Trajectory, *, providers: int | None = None, pooled: bool = False) -> Score:
     """Score the first `providers` in each played episode, or in all episodes `pooled`. A market with buyers must record."""
-    outcomes, engines = trajectory.outcomes, market.engines()
+    return LineupResult(*_columns_of(market, trajectory)).score(providers, pooled=pooled)
+
+
+@dataclass(frozen=True)
+class LineupResult:
+    """Arrays are (episodes, providers). The rewards are those of `Trajectory`."""
+
+    rewards: NDArray[np.float64]
+    unshaped_rewards: NDArray[np.float64]
+    rent: NDArray[np.float64]  # the cost of a GPU that always runs, in units of the reward
+    is_present: NDArray[np.bool_]
+    handed_over: NDArray[np.float64]  # (episodes,) share of the decisions
+    counters: np.ndarray  # records with the fields of `BatchedMarket.counters`
+    usage: NDArray[np.float64]  # a further axis has requests attained and missed, dollars spent, and those of always on
+
+    def score(self, providers: int | None = None, *, pooled: bool = False) -> Score:
+        attained, missed, dollars, always_on = self.usage[:, :providers].sum(axis=(0, 1) if pooled else 1).T
+        requests = np.maximum(attained + missed, 1.0)
+        return Score(attained / requests, missed / requests, dollars / np.maximum(always_on, 1e-12))
+
+
+def _columns_of(market: "BatchedMarket", trajectory: Trajectory) -> tuple[np.ndarray, ...]:
+    outcomes, engines, counts = trajectory.outcomes, market.engines(), market.counters()
     if market.scenario.buyers:  # rewards count only the providers' own users
         outcomes = _count_outcomes(market.outcomes(), outcomes.shape, market.scenario.horizon_s)
-    columns = outcomes[..., 0], outcomes[..., 1], engines["dollars"], engines["always_on_dollars"]
-    attained, missed, dollars, always_on = (column[:, :providers].sum(axis=None if pooled else 1) for column in columns)
-    requests = np.maximum(attained + missed, 1.0)
-    return Score(attained / requests, missed / requests, dollars / np.maximum(always_on, 1e-12))
+    usage = np.dstack([outcomes, engines["dollars"], engines["always_on_dollars"]])
+    rent = market.scenario.reward.gpu_cost * engines["always_on_dollars"]
+    is_present = np.arange(market.providers) < market.present()[:, None]
+    handed_over = market.supervisor.shares(market.networks)["handed_over_share"] if market.supervisor else np.zeros(market.networks)
+    counters = np.rec.fromarrays(list(counts.values()), names=list(counts))
+    return trajectory.rewards, trajectory.unshaped_rewards, rent, is_present, handed_over, counters, usage
+
+
+def lineup_of(others: Others, seats: Mapping[int, "LoadedPolicy"], providers: int) -> "LoadedPolicy":
+    """Give some providers the policies of `seats`. The rest play `others`, or several of them in turn."""
+    from wwwserve.agents.policies.policy import mix_policies
+
+    population = others if isinstance(others, Sequence) else [others]
+    rest = (provider for provider in range(providers) if provider not in seats)
+    taken = {provider: other for provider, other in zip(rest, cycle(population)) if other is not population[0]}
+    return mix_policies(population[0], {**taken, **seats}, providers)
+
+
+def play_lineup(
+    simulation: Simulation,
+    others: Others,
+    seats: Mapping[int, "LoadedPolicy"],
+    seed: int,
+    episodes: int | range,
+    *,
+    on_install: OnInstall | None = None,
+) -> LineupResult:
+    """Play the policies that `lineup_of` seats, in the first `episodes` of a seed, or in a range of them as one batch."""
+    policy, parts = lineup_of(others, seats, simulation.env.population), []
+    for chunk in [episodes] if isinstance(episodes, range) else seed_chunks(simulation, episodes):
+        market = make_batch(simulation, policy, seed, chunk, record=simulation.env.buyers is not None)
+        parts.append(_columns_of(market, play_episodes(market, policy, on_install=on_install)))
+    return LineupResult(*map(np.concatenate, zip(*parts, strict=True)))
 
 
 def _count_outcomes(log: np.ndarray, shape: tuple[int, ...], horizon_s: float) -> np.ndarray:

@@ -10,9 +10,9 @@ from numpy.typing import NDArray
 from rich.table import Table
 from rich.text import Text
 
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.evaluation.statistics import margin_of_error
-from wwwserve.agents.policies.policy import PolicyLike, load, mix_policies
+from wwwserve.agents.policies.policy import PolicyLike, load
 from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
@@ -62,7 +62,8 @@ class ServedResult:
     handed_over: Array = field(default_factory=lambda: np.zeros(0))  # share of the decisions
 
     def metrics(self) -> dict[str, Array]:
-        return {"slo_attainment": self.attainment, "gpu_cost": self.gpu_cost, "welfare": self.rewards.sum(axis=1)}
+        rewards = {"welfare": self.rewards.sum(axis=1), "own_reward": self.rewards[:, 0]}
+        return {"slo_attainment": self.attainment, "gpu_cost": self.gpu_cost, **rewards}
 
     def gain_over(self, other: "ServedResult", providers: int | None = None) -> Array:
         """Return the gain of the first `providers`, as a share of their rent."""
@@ -90,22 +91,10 @@ def play_served(
         limits = _limits_of(own, deployment if deployment.as_trained else among or deployment)
         simulation = Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)
-    if among:
-        policy = mix_policies(load(among.policy, seed=seed), {0: policy}, simulation.env.population)
-    parts = []
-    for chunk in seed_chunks(simulation, episodes):
-        market = make_batch(simulation, policy, seed, chunk, record=False)
-        if among and deployment.reserve == FALLBACK and not deployment.as_trained:
-            first = market.world.node[:: market.providers]
-            first["headroom"] = replace(market.scenario.limits, reserve=FALLBACK).reserve_headroom
-            first["sized_s"] = math.inf  # the learned reserve is never due
-        supervise = partial(_supervise, market, own, deployment, among) if deployment.as_trained and deployment.reserve else None
-        trajectory = play_episodes(market, policy, on_install=supervise)
-        score = score_episodes(market, trajectory)
-        rent = simulation.env.reward.gpu_cost * market.engines()["always_on_dollars"]
-        handed_over = market.supervisor.shares(len(chunk))["handed_over_share"] if market.supervisor else np.zeros(len(chunk))
-        parts.append((1.0 - score.missed_share, score.gpu_cost, trajectory.unshaped_rewards, rent, handed_over))
-    return ServedResult(deployment, *map(np.concatenate, zip(*parts, strict=True)))
+    others, seats = (load(among.policy, seed=seed), {0: policy}) if among else (policy, {})
+    played = play_lineup(simulation, others, seats, seed, episodes, on_install=partial(_set_limits, own, deployment, among))
+    score, rewards = played.score(), played.unshaped_rewards
+    return ServedResult(deployment, 1.0 - score.missed_share, score.gpu_cost, rewards, played.rent, played.handed_over)
 
 
 def _limits_of(own: OwnerLimits, deployment: Deployment) -> OwnerLimits:
@@ -116,8 +105,14 @@ def _limits_of(own: OwnerLimits, deployment: Deployment) -> OwnerLimits:
     return replace(own, **served_limits(vars(own) | chosen) | chosen)
 
 
-def _supervise(market: BatchedMarket, own: OwnerLimits, first: Deployment, among: Deployment | None) -> None:
+def _set_limits(own: OwnerLimits, first: Deployment, among: Deployment | None, market: BatchedMarket, _: object) -> None:
     """Give each provider the limits of its deployment, whatever a card says."""
+    if among and first.reserve == FALLBACK and not first.as_trained:
+        node = market.world.node[:: market.providers]
+        node["headroom"] = replace(market.scenario.limits, reserve=FALLBACK).reserve_headroom
+        node["sized_s"] = math.inf  # the learned reserve is never due
+    if not (first.as_trained and first.reserve):
+        return
     if first.make_or_buy is False:
         market.supervisor.override(slice(None), {"make_or_buy": AFTER_HANDOVER})
     if among:

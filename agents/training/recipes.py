@@ -31,7 +31,9 @@ from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.quote_function import Kind
 
 if TYPE_CHECKING:
-    from wwwserve.agents.training.reporting.advice import Advice
+    from wwwserve.agents.evaluation.report.summary import Comparison
+    from wwwserve.agents.training.reporting.assessment import Assessment
+    from wwwserve.agents.training.result import Result
     from wwwserve.envs.mixture import TrainingBatch
 
 RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
@@ -138,16 +140,10 @@ class ServedRecipe(Recipe):
         given = self.simulations(self.run.market, self.run.mixture if settings.mixture is None else settings.mixture)
         return [replace(one, env=windows_of(one.env, _QUOTE_WINDOW_S)) for one in given]
 
-    def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
-        """Find out how nodes should serve the exported policy, and score it that way."""
-        from wwwserve.agents.training.reporting.advice import advise_reserve
+    def assess(self, result: "Result", verdict: "Comparison | None", tracker: Tracker) -> "Assessment":
+        from wwwserve.agents.training.reporting.assessment import assess_policy
 
-        return advise_reserve(self.run, policy, tracker, steps)
-
-    def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
-        from wwwserve.agents.training.reporting.commands import next_commands
-
-        return next_commands(self.run, policy, folder, advice.card_entries.get("advice", {}).get("reserve"))
+        return assess_policy(self.run, result, verdict, tracker)
 
 
 @dataclass(frozen=True)
@@ -328,15 +324,10 @@ class FineTuningRecipe(PolicyRecipe):
         scale = (dollars_per_s != 0.0).sum() / rent if rent else 1.0
         return replace(self.agents, reward_scale=self.agents.reward_scale * scale)
 
-    def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
-        from wwwserve.agents.training.reporting.advice import advise_fine_tuning
+    def assess(self, result: "Result", verdict: "Comparison | None", tracker: Tracker) -> "Assessment":
+        from wwwserve.agents.training.reporting.assessment import assess_fine_tuning
 
-        return advise_fine_tuning(self.run, self.settings, policy, tracker, steps)
-
-    def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
-        from wwwserve.agents.training.reporting.commands import advised_commands
-
-        return advised_commands(self.run, policy, folder, advice.card_entries["advice"])
+        return assess_fine_tuning(self.run, self.settings, result, tracker)
 
 
 def recipe_of(run: RunSettings) -> Recipe:

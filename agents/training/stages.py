@@ -12,10 +12,9 @@ from wwwserve.agents.policies.registry import policy_files, suffix_of
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Fixed, Learner, ReserveLearner
 from wwwserve.agents.training.recipes import ExportedRecipe, PolicyRecipe, ReserveRecipe, ServedRecipe, recipe_of
-from wwwserve.agents.training.reporting.advice import Advice
+from wwwserve.agents.training.reporting.assessment import assess, play_verdict
 from wwwserve.agents.training.reporting.baselines import Evaluate, evaluating_baselines
-from wwwserve.agents.training.reporting.leads import play_rival
-from wwwserve.agents.training.reporting.outputs import play_verdict, publish, report, report_scores, score_quote, store_leads
+from wwwserve.agents.training.reporting.outputs import publish, report, report_scores
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.stored.resume import AUTO, WARM_START_COPY, earlier_folder
@@ -114,19 +113,16 @@ def _evaluate_policy(
     subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
     evaluation, behaviour = evaluate(subject)
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
-    notes = score_quote(run, subject, result, tracker)
-    verdict = play_verdict(run, policy, began_cpu_s)
+    verdict = play_verdict(run, result, began_cpu_s)
     scores = report_scores(run, subject, result, tracker, verdict)
     try:
-        advice = recipe.advise(policy, tracker, steps)
-        if leads := play_rival(run, policy, verdict, advice):
-            store_leads(leads, folder)
-            scores |= leads.metrics()
+        assessment = recipe.assess(result, verdict, tracker)
+        scores |= assessment.metrics
     finally:
         tracker.log(scores, steps)  # in one call: programs read the scores from the last row of metrics.csv
-    policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
-    report(run, subject, result, behaviour, advice, tracker, *notes, verdict=verdict, leads=leads)
-    print(recipe.commands(policy, folder, advice))
+    policy = publish(run, policy, result, assessment, tracker, start.steps_of_other_run)
+    report(run, result, assessment, behaviour, tracker)
+    print(assessment.commands(run, policy, folder))
     return replace(result, policy=policy)
 
 
@@ -139,7 +135,7 @@ def _evaluate_baseline(run: RunConfig, folder: Path, tracker: Tracker) -> Result
         evaluation, behaviour = evaluate(subject)
     result = Result(run.title, folder, None, 0, 0.0, subject.name, evaluation, run.scored_metric)
     tracker.log(report_scores(run, subject, result, tracker), result.agent_steps)
-    report(run, subject, result, behaviour, Advice(), tracker)
+    report(run, result, assess(run, result), behaviour, tracker)
     return result
 
 

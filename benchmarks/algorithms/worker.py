@@ -11,36 +11,33 @@ import numpy as np
 import wwwserve
 from benchmarks.algorithms.design import QUICK, SEARCH_SEED, TASKS, TEST_SEED, VALIDATION_SEED, Budget, Task, Training
 from benchmarks.algorithms.jobs import RULES, SEARCH, Job, read, store
-from wwwserve.agents.evaluation.episodes import Trajectory, play_episodes, score_episodes
+from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.agents.training.stored.run_state import locked
-from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.env import parallel_env
 
 
-def play(task: Task, policy: LoadedPolicy, seed: int, episodes: int) -> tuple[BatchedMarket, Trajectory]:
+def simulation_of(task: Task) -> wwwserve.Simulation:
     made = parallel_env(**wwwserve.MARKETS[task.version]).batch
-    simulation = wwwserve.Simulation(env=made.scenario, market=made.terms)
-    market = simulation.batch(networks=episodes, seed=seed, dispatch=policy.dispatch, autoreset=False)
-    return market, play_episodes(market, policy)
+    return wwwserve.Simulation(env=made.scenario, market=made.terms)
 
 
 def validate(task: Task, name: str, episodes: int) -> list[float]:
     """Return the welfare by episode."""
-    _, played = play(task, wwwserve.load(name, seed=VALIDATION_SEED), VALIDATION_SEED, episodes)
+    played = play_lineup(simulation_of(task), wwwserve.load(name, seed=VALIDATION_SEED), {}, VALIDATION_SEED, range(episodes))
     return list(played.rewards.sum(axis=1).round(1).tolist())
 
 
 def score(task: Task, name: str, episodes: int) -> dict[str, Any]:
     """Play the test episodes. `owner_reward` is that of the first provider, while the others play the task's rule."""
-    policy = wwwserve.load(name, seed=TEST_SEED)
-    market, played = play(task, policy, TEST_SEED, episodes)
-    attainment = float(score_episodes(market, played).attainment.mean())
+    simulation = simulation_of(task)
+    played = play_lineup(simulation, wwwserve.load(name, seed=TEST_SEED), {}, TEST_SEED, range(episodes))
+    attainment = float(played.score().attainment.mean())
     scores = {"attainment": round(attainment, 4), "welfare": played.rewards.sum(axis=1).round(1).tolist()}
     if task.has_owner_gain:
-        mixed = wwwserve.mix_policies(task.rule, {0: wwwserve.load(name, seed=TEST_SEED)}, providers=market.providers)
-        scores["owner_reward"] = play(task, mixed, TEST_SEED, episodes)[1].rewards[:, 0].round(1).tolist()
+        seats = {0: wwwserve.load(name, seed=TEST_SEED)}
+        alone = play_lineup(simulation, wwwserve.load(task.rule), seats, TEST_SEED, range(episodes))
+        scores["owner_reward"] = alone.rewards[:, 0].round(1).tolist()
     return scores
 
 

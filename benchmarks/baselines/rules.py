@@ -9,7 +9,7 @@ from typing import Any
 
 from benchmarks.baselines.search import CANDIDATES, Settings, evolve
 from benchmarks.elastic.tune import SEED
-from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.policies.autoscalers import PricingAutoscaler, PricingRule, TunedAutoscaler, TunedPricingRule
 from wwwserve.agents.policies.policy import LoadedPolicy, RulePolicy, load
 from wwwserve.agents.policies.rules import PATIENT, specialist
@@ -42,8 +42,7 @@ class Rule:
 
     def welfare(self, settings: Settings, seed: int, episodes: range) -> float:
         """Return the sum over the episodes."""
-        market = self.simulation.batch(networks=len(episodes), first_network=episodes.start, seed=seed, autoreset=False)
-        return float(play_episodes(market, self.policy(settings)).rewards.sum())
+        return float(play_lineup(self.simulation, self.policy(settings), {}, seed, episodes).rewards.sum())
 
     def tune(self) -> dict[str, Any]:
         """Maximise welfare on episodes that no table reports."""

@@ -12,12 +12,12 @@ import torch
 from benchmarks.elastic.experiments import elastic_market
 from wwwserve.agents.benchmark.entries import play, policy_of, train_stages
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.episodes import Settings, make_batch, play_episodes
+from wwwserve.agents.evaluation.episodes import Settings, play_lineup
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
 from wwwserve.agents.policies.export import export, put_start
-from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
+from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
@@ -91,8 +91,8 @@ def deviation(policy: str = SELFISH, market: Sequence[str] = ELASTIC, searches: 
 
 def _rewards(market: Settings, selfish: LoadedPolicy, cooperators: int) -> np.ndarray:
     """Return the (episodes, providers) rewards if the first providers cooperate."""
-    policy = mix_policies(selfish, dict.fromkeys(range(cooperators), load(COOPERATIVE, seed=FIRST_SEED + 1)), PROVIDERS)
-    return play_episodes(make_batch(market, policy, FIRST_SEED, range(SCHELLING_EPISODES), record=False), policy).rewards
+    seats = dict.fromkeys(range(cooperators), load(COOPERATIVE, seed=FIRST_SEED + 1))
+    return play_lineup(market, selfish, seats, FIRST_SEED, range(SCHELLING_EPISODES)).rewards
 
 
 def payoffs(rewards: np.ndarray) -> dict[str, Any]:

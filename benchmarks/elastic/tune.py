@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 
 from benchmarks.published import settings_of
-from wwwserve.agents.benchmark.entries import among
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.benchmark.entries import load_population
+from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
 from wwwserve.agents.policies.registry import OPEN_KINDS, TUNED_OPEN_RULES
@@ -49,11 +49,7 @@ def timetable(running: tuple[int, ...]) -> LoadedPolicy:
 
 
 def welfare_in(simulation: Simulation, episodes: int) -> Welfare:
-    def welfare(policy: LoadedPolicy) -> float:
-        market = make_batch(simulation, policy, SEED, range(episodes), record=False)
-        return float(play_episodes(market, policy).rewards.sum() / episodes)
-
-    return welfare
+    return lambda policy: float(play_lineup(simulation, policy, {}, SEED, range(episodes)).rewards.sum() / episodes)
 
 
 def _welfare_of(name: str = "") -> Welfare:
@@ -98,9 +94,9 @@ def search_constants(benchmark: str) -> None:
     def score(name: str, levels: tuple[int, ...]) -> float:
         if levels not in scores[name]:
             task, policy = tasks[name], load("constant:{}-{}-{}-{}".format(*levels))
-            policy = among(policy, task.population, task.simulation.env.population) if task.others else policy
-            market = task.simulation.batch(networks=EPISODES, seed=SEED, autoreset=False)
-            scores[name][levels] = play_episodes(market, policy).rewards[:, : 1 if task.others else None].sum() / EPISODES
+            others, seats = (load_population(task.population), {0: policy}) if task.others else (policy, {})
+            rewards = play_lineup(task.simulation, others, seats, SEED, range(EPISODES)).rewards
+            scores[name][levels] = rewards[:, : 1 if task.others else None].sum() / EPISODES
         return scores[name][levels]
 
     candidates = set()

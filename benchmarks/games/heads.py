@@ -6,8 +6,8 @@ from typing import Any
 import numpy as np
 
 from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
-from wwwserve import Simulation, load, mix_policies
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve import Simulation, load
+from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.evaluation.statistics import Array
 from wwwserve.market.action import ACTION_NAMES, LEVELS, OPEN_ACTION_NAMES
 
@@ -21,20 +21,15 @@ def heads_of(simulation: Simulation) -> tuple[str, ...]:
 
 def welfare(simulation: Simulation, policy: str, suffix: str, seed: int, episodes: range) -> Array:
     """Return the welfare of each episode if all providers hold the levels of `suffix`, such as :x-1-x."""
-    loaded = load(policy + suffix, seed=seed)
-    market = make_batch(simulation, loaded, seed, episodes, record=False)
-    return np.asarray(play_episodes(market, loaded).unshaped_rewards.sum(axis=1))
+    return np.asarray(play_lineup(simulation, load(policy + suffix, seed=seed), {}, seed, episodes).unshaped_rewards.sum(axis=1))
 
 
 def deviator_reward(simulation: Simulation, policy: str, suffix: str, seed: int, episodes: range) -> Array:
     """Return the mean reward of every third provider in each episode, if only these hold the levels of `suffix`."""
-    providers = simulation.env.population
-    deviators = range(0, providers, 3)
-    mixed = mix_policies(load(policy, seed=seed), dict.fromkeys(deviators, load(policy + suffix, seed=seed)), providers)
-    market = make_batch(simulation, mixed, seed, episodes, record=False)
-    rewards = play_episodes(market, mixed).unshaped_rewards[:, deviators]
-    is_present = np.array(deviators) < market.present()[:, None]
-    return np.asarray(rewards.mean(axis=1, where=is_present))
+    deviators = range(0, simulation.env.population, 3)
+    others, deviator = (load(name, seed=seed) for name in (policy, policy + suffix))
+    played = play_lineup(simulation, others, dict.fromkeys(deviators, deviator), seed, episodes)
+    return np.asarray(played.unshaped_rewards[:, deviators].mean(axis=1, where=played.is_present[:, deviators]))
 
 
 SCOPES = {"all": welfare, "deviators": deviator_reward}

@@ -9,9 +9,9 @@ import numpy as np
 from benchmarks.measure import command_line
 from benchmarks.owners import report
 from benchmarks.study import DAYS, FIRST_SEED, LIGHT_DAYS, RESERVE, ResultFile, simulation_of
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes
-from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
-from wwwserve.envs.config_files import scenario, terms
+from wwwserve.agents.evaluation.episodes import LineupResult, make_batch, play_episodes, play_lineup
+from wwwserve.agents.policies.policy import load
+from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MICRO
 
@@ -32,25 +32,19 @@ _LINE_DOLLARS = 125
 """Worth of a node's initial credit."""
 
 
-def _lineup(first: str, others: tuple[str, ...], providers: int) -> LoadedPolicy:
-    seats = {0: first} | {seat: others[seat % len(others)] for seat in range(1, providers)}
-    overrides = {seat: load(name, seed=FIRST_SEED + 1) for seat, name in seats.items() if name != others[0]}
-    return mix_policies(load(others[0], seed=FIRST_SEED), overrides, providers)
+def _play(simulation: Simulation, first: str, others: tuple[str, ...], episodes: int) -> LineupResult:
+    names = {0: first} | {seat: others[seat % len(others)] for seat in range(1, simulation.env.population)}
+    seats = {seat: load(name, seed=FIRST_SEED + 1) for seat, name in names.items() if name != others[0]}
+    return play_lineup(simulation, load(others[0], seed=FIRST_SEED), seats, FIRST_SEED, range(episodes))
 
 
 @cache
 def _play_day(market: Path, first: str, others: str) -> dict[str, Any]:
     """Rewards are over the cost of the owner's GPU always on. Credit does not run out."""
     simulation = simulation_of(scenario(str(market)), {RESERVE: "learned", "market.initial_credit": 100_000_000})
-    policy = _lineup(first, (others,), simulation.env.population)
-    batch = make_batch(simulation, policy, FIRST_SEED, range(1), record=False)
-    trajectory = play_episodes(batch, policy)
-    score = score_episodes(batch, trajectory, pooled=True)
-    return {
-        "rewards": trajectory.unshaped_rewards[0] / (simulation.env.reward.gpu_cost * batch.engines()["always_on_dollars"][0]),
-        "attainment": score.attainment,
-        "gpu_cost": score.gpu_cost,
-    }
+    played = _play(simulation, first, (others,), 1)
+    score = played.score(pooled=True)
+    return {"rewards": played.unshaped_rewards[0] / played.rent[0], "attainment": score.attainment, "gpu_cost": score.gpu_cost}
 
 
 def on_day(market: Path, policy: str) -> dict[str, Any]:
@@ -91,9 +85,7 @@ def over_days(market: Path, policy: str, days: int) -> dict[str, list[Any]]:
 def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
     """Return the first provider's reward in each episode of the default scenario."""
     simulation = simulation_of(scenario("waves"), {RESERVE: "learned"})
-    lineup = _lineup(policy, others, simulation.env.population)
-    batch = make_batch(simulation, lineup, FIRST_SEED, range(episodes), record=False)
-    return list(np.round(play_episodes(batch, lineup).unshaped_rewards[:, 0], 1))
+    return list(_play(simulation, policy, others, episodes).unshaped_rewards[:, 0].round(1))
 
 
 def main() -> None:

@@ -3,13 +3,11 @@
 from functools import partial
 from pathlib import Path
 
-import numpy as np
-
 from benchmarks.measure import command_line
 from benchmarks.owners import report
 from benchmarks.study import DAYS, FIRST_SEED, RESERVE, ResultFile, simulation_of
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
-from wwwserve.agents.policies.policy import load, mix_policies
+from wwwserve.agents.evaluation.episodes import play_lineup
+from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import scenario
 
 PEERS = {
@@ -26,13 +24,8 @@ def play(market: Path, owner: str, peers: str, *, make_or_buy: bool) -> list[flo
     settings = {RESERVE: "learned", "env.limits.make_or_buy": make_or_buy, "market.initial_credit": 100_000_000}
     simulation = simulation_of(scenario(str(market)), settings)
     first = {} if owner == peers else {0: load(owner, seed=FIRST_SEED + 1)}
-    lineup = mix_policies(load(peers, seed=FIRST_SEED), first, simulation.env.population)
-    batch = make_batch(simulation, lineup, FIRST_SEED, range(1), record=False)
-    outcomes = []
-    trajectory = play_episodes(batch, lineup, lambda: outcomes.append(batch.reward_parts[0, 0, :2].copy()))
-    attained, missed = np.sum(outcomes, axis=0)
-    rent = simulation.env.reward.gpu_cost * batch.engines()["always_on_dollars"][0, 0]
-    return [round(trajectory.unshaped_rewards[0, 0] / rent, 4), round(attained / (attained + missed), 5)]
+    played = play_lineup(simulation, load(peers, seed=FIRST_SEED), first, FIRST_SEED, 1)
+    return [round(played.unshaped_rewards[0, 0] / played.rent[0, 0], 4), round(played.score(1).attainment[0], 5)]
 
 
 def main() -> None:

@@ -14,10 +14,10 @@ from benchmarks.measure import command_line
 from benchmarks.quote import report
 from benchmarks.quote.report import CENTRAL_RULE, ROUTER
 from benchmarks.study import cached
-from wwwserve import LoadedPolicy, RunConfig, Simulation, configure, load, mix_policies, scenario, terms, train
+from wwwserve import LoadedPolicy, RunConfig, Simulation, configure, load, scenario, terms, train
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, play_lineup
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.git_info import source
 from wwwserve.agents.training.algorithms import quote_search
@@ -35,14 +35,11 @@ def default_market(slowdown: float = 1.0) -> Simulation:
     return Simulation(env=replace(scenario("waves"), engine_slowdown=slowdown), market=terms("open"))
 
 
-def play(policy: LoadedPolicy, episodes: int, slowdown: float = 1.0) -> Row:
-    simulation, parts = default_market(slowdown), []
-    for chunk in seed_chunks(simulation, episodes):
-        market = make_batch(simulation, policy, FIRST_SEED, chunk, record=False)
-        trajectory = play_episodes(market, policy)
-        score = score_episodes(market, trajectory)
-        parts.append([score.attainment, score.gpu_cost, trajectory.rewards.sum(axis=1), trajectory.rewards[:, 0]])
-    return dict(zip(("attainment", "gpu_cost", "welfare", "first"), np.hstack(parts).round(4).tolist(), strict=True))
+def play(policy: LoadedPolicy, episodes: int, slowdown: float = 1.0, *, first: LoadedPolicy | None = None) -> Row:
+    played = play_lineup(default_market(slowdown), policy, {0: first} if first else {}, FIRST_SEED, episodes)
+    score = played.score()
+    columns = score.attainment, score.gpu_cost, played.rewards.sum(axis=1), played.rewards[:, 0]
+    return dict(zip(("attainment", "gpu_cost", "welfare", "first"), np.round(columns, 4).tolist(), strict=True))
 
 
 def loaded(name: str, quote: QuoteFunction | None = None) -> LoadedPolicy:
@@ -77,11 +74,8 @@ def central_rule(episodes: int, *overrides: str) -> Row:
 
 def one_owner(episodes: int) -> Row:
     """All providers have the router's levels, and only the first may have its quote."""
-    rows = {}
-    for key, quote in ("learned", None), ("formula", QuoteFunction()):
-        mixed = mix_policies(loaded(ROUTER, QuoteFunction()), {0: loaded(ROUTER, quote)}, default_market().env.population)
-        rows[key] = play(mixed, episodes)
-    return rows
+    quotes = {"learned": None, "formula": QuoteFunction()}
+    return {key: play(loaded(ROUTER, QuoteFunction()), episodes, first=loaded(ROUTER, quote)) for key, quote in quotes.items()}
 
 
 def behaviour(episodes: int) -> Row:

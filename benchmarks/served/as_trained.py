@@ -14,12 +14,13 @@ from benchmarks.served.__main__ import CONTROL, MARKETS, SEED
 from benchmarks.served.report import AS_TRAINED, SEAT, SLOW, TUNED_FOR_SEAT, WAVES, WITHOUT_LIMIT, as_trained_tables, owner_table
 from benchmarks.served.seat import in_seat, rule_with, tune_controls
 from benchmarks.study import cached, simulation_of
-from wwwserve import Simulation, scenario
+from wwwserve import RunConfig, Simulation, configure, scenario
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.registry import advised_make_or_buy, advised_reserve, read_card
 from wwwserve.agents.training.markets.batches import windows_of
+from wwwserve.agents.training.reporting.advice import rival_with_best_limits
 from wwwserve.games import OPEN
 from wwwserve.reserve_model import FALLBACK
 
@@ -33,6 +34,11 @@ def play(simulation: Simulation, deployment: Deployment, episodes: int, among: D
     columns = {"attainment": result.attainment, "gpu_cost": result.gpu_cost, "welfare": result.rewards.sum(axis=1)}
     columns |= {"rent": result.rent.sum(axis=1), "handed_over": result.handed_over, "own_reward": result.rewards[:, 0]}
     return {name: np.round(values, 4).tolist() for name, values in columns.items()}
+
+
+def limits_of(deployment: Deployment) -> str:
+    limits = AS_TRAINED if deployment.as_trained else deployment.reserve
+    return limits + (WITHOUT_LIMIT if deployment.label == OPEN.rival and not deployment.make_or_buy else "")
 
 
 def cases(trained: list[Deployment]) -> Iterator[tuple[str, Simulation, Deployment, int]]:
@@ -64,24 +70,23 @@ def main() -> None:
     rows: list[dict[str, Any]] = []
     controls: dict[str, Any] = {}
 
-    def add_row(market: str, simulation: Simulation, one: Deployment, episodes: int, among: Deployment | None = None) -> float:
+    def add_row(market: str, simulation: Simulation, one: Deployment, episodes: int, among: Deployment | None = None) -> None:
         count = 2 if args.quick else episodes
         inputs = ["benchmarks.served.as_trained:play", simulation.env, simulation.market, count, among]
         inputs.append(vars(one) | {"policy": one.policy if isinstance(one.policy, str) else controls})
         scores = cached(Path("runs/served", market), inputs, partial(play, simulation, one, count, among))
-        limits = AS_TRAINED if one.as_trained else one.reserve
-        limits += WITHOUT_LIMIT if one.label == OPEN.rival and not one.make_or_buy else ""
-        rows.append({"market": market, "policy": one.label, "limits": limits, "scores": scores})
-        return float(np.mean(scores["welfare"]))
+        rows.append({"market": market, "policy": one.label, "limits": limits_of(one), "scores": scores})
 
-    welfare = {case[2]: add_row(*case) for case in cases(trained)}
-    waves, rival = simulation_of(scenario("waves"), {}), max(RIVALS, key=welfare.__getitem__)
+    for case in cases(trained):
+        add_row(*case)
+    waves = simulation_of(scenario("waves"), {})
+    rival = rival_with_best_limits(configure(RunConfig, ["eval_seeds=2"] if args.quick else []))
     inputs = ["benchmarks.served.seat:tune_controls", waves.env, waves.market, rival, args.quick]
     controls = cached(Path("runs/served/controls"), inputs, partial(tune_controls, waves, rival, is_quick=args.quick))
     tuned = in_seat(TUNED_FOR_SEAT, rule_with(controls["rule"]))
     for owner in *trained, Deployment(ROUTER, ROUTER, FALLBACK, as_trained=True), tuned, in_seat(*[controls["constant"]] * 2):
         add_row(SEAT, waves, owner, EPISODES, rival)
-    results = source()._asdict() | {"rows": rows, "controls": controls}
+    results = source()._asdict() | {"rows": rows, "controls": controls, "rival": limits_of(rival)}
     if args.json:
         write_results(args.json, results)
     print(as_trained_tables(results), owner_table(results), sep="\n\n")

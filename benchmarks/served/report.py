@@ -9,7 +9,6 @@ from wwwserve.agents.evaluation.served import standard_error
 from wwwserve.agents.evaluation.statistics import Array, cell
 from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.games import OPEN
-from wwwserve.reserve_model import FALLBACK
 
 CONTROL = "constant"
 AS_TRAINED, WAVES, SLOW, SEAT = "as trained", "waves", "slow", "seat"
@@ -59,9 +58,8 @@ def scores_of(results: Found, market: str, policy: str, limits: str) -> dict[str
 
 
 def _best_rival(results: Found) -> dict[str, Array]:
-    """The rival gets whichever of its limits gives its market the most."""
-    limits = (one + more for one in (AS_TRAINED, FALLBACK) for more in ("", WITHOUT_LIMIT))
-    return max((scores_of(results, WAVES, OPEN.rival, one) for one in limits), key=lambda one: one["welfare"].mean())
+    """The rival has the limits that a training run chooses for it."""
+    return scores_of(results, WAVES, OPEN.rival, results["rival"])
 
 
 def lead_over_rival(results: Found, policy: str, limits: str) -> str:

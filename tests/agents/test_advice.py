@@ -11,8 +11,7 @@ from live_bridge.deployment.setup import node_settings
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.evaluation.served import Deployment, ServedResult, control, play_served
 from wwwserve.agents.policies.registry import OPEN_POLICY
-from wwwserve.agents.training.recipes import recipe_of
-from wwwserve.agents.training.reporting.advice import THIS_POLICY, rejection_reason
+from wwwserve.agents.training.reporting.advice import THIS_POLICY, advise_fine_tuning, rejection_reason
 from wwwserve.conf import parse_value, read_yaml
 
 
@@ -42,8 +41,9 @@ def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
         return ServedResult(deployment, np.full(2, attained), np.ones(2), sign * share * np.array([gains]).T, np.ones((2, 1)))
 
     monkeypatch.setattr("wwwserve.agents.training.reporting.advice.play_served", play)
-    given = recipe_of(fine_tuning("env=recorded")).advise(tmp_path, Mock(), 0).card_entries["advice"]
-    assert (given["policy"], given["reserve"]) == advice
+    run = fine_tuning("env=recorded")
+    given = advise_fine_tuning(run, run.finetune, tmp_path, Mock(), 0)[1]
+    assert (given.policy, given.reserve) == advice
 
 
 @pytest.mark.parametrize("episodes", [1, 2, 4, 16])

@@ -14,7 +14,6 @@ from wwwserve.agents.signals import STOP_SIGNALS, exit_status, interrupt_on_sigt
 from wwwserve.agents.training import cli
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.config.run_config import RunConfig
-from wwwserve.agents.training.reporting.advice import Advice
 from wwwserve.agents.training.reporting.tracking import MetricsFile
 from wwwserve.agents.training.stored.run_state import locked
 from wwwserve.conf import read_yaml
@@ -36,7 +35,7 @@ class Killed(BaseException):
 def open_tracker(tmp_path, monkeypatch, without_figures):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", ["train.py"])
-    monkeypatch.setattr("wwwserve.agents.training.reporting.advice.advise_reserve", Mock(return_value=Advice()))
+    monkeypatch.setattr("wwwserve.agents.training.reporting.assessment.advise_reserve", Mock(return_value=([], None)))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:
         yield opener

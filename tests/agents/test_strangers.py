@@ -7,7 +7,7 @@ import pytest
 
 from wwwserve.agents.benchmark import entries, reports
 from wwwserve.agents.benchmark.scores import TaskResult
-from wwwserve.agents.evaluation.episodes import make_batch, run_seeds
+from wwwserve.agents.evaluation.episodes import lineup_of, make_batch, run_seeds
 from wwwserve.agents.evaluation.results import merge
 from wwwserve.agents.policies import hindsight
 from wwwserve.agents.policies.policy import load
@@ -39,7 +39,7 @@ def test_prices_of_strangers(name, own, rivals, asked):
 
 
 def test_a_population_takes_the_seats_after_the_first_in_turn():
-    mixed = entries.among(load("constant:1-1-1"), ["free_rider", "constant:3-3-3"], 4)
+    mixed = lineup_of(entries.load_population(["free_rider", "constant:3-3-3"]), {0: load("constant:1-1-1")}, 4)
     assert act(mixed, 8)[:, 0].tolist() == [1, 0, 3, 0] * 2
 
 

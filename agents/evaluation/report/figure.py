@@ -173,7 +173,7 @@ def _ranking(axes: Axes, comparisons: Sequence[Comparison]) -> None:
     style: dict[str, Any] = {"fontsize": 10, "ha": "right", "va": "center", "transform": axes.get_yaxis_transform()}
     row = 0
     for comparison in reversed(comparisons):
-        means = {name: comparison.mean(name, "welfare") for name in comparison.metrics}
+        means = {name: comparison.mean(name, comparison.metric) for name in comparison.metrics}
         for name in sorted(means, key=means.__getitem__):
             gain, colour = comparison.gain(name, reference), _colour(comparison, name)
             axes.plot([gain.low, gain.high], [row, row], color=colour, linewidth=1.6)

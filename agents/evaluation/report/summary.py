@@ -20,6 +20,7 @@ class Comparison:
     reference_role: str
     is_served: bool = False
     condition: str = ""  # the limits, where a report has several comparisons
+    metric: str = "welfare"  # that is compared
 
     @classmethod
     def with_baselines(cls, evaluation: Evaluation, subject: str) -> "Comparison":
@@ -35,7 +36,7 @@ class Comparison:
 
     @property
     def episodes(self) -> int:
-        return len(self.metrics[self.subject]["welfare"])
+        return len(self.metrics[self.subject][self.metric])
 
     @property
     def lead(self) -> statistics.Estimate:
@@ -53,7 +54,7 @@ class Comparison:
         return mean_of(self.metrics[policy], metric)
 
     def gain(self, policy: str, other: str) -> statistics.Estimate:
-        return statistics.paired_difference(self.metrics[policy]["welfare"], self.metrics[other]["welfare"], statistics.mean)
+        return statistics.paired_difference(self.metrics[policy][self.metric], self.metrics[other][self.metric], statistics.mean)
 
 
 def _name(deployment: Deployment) -> str:
@@ -117,7 +118,7 @@ def describe_owner_gain(comparison: Comparison) -> str:
         verdict = "more"
     elif gain.high < -1e-6:
         verdict = "less"
-    own, other = (comparison.mean(name, "welfare") for name in (comparison.subject, rule))
+    own, other = (comparison.mean(name, comparison.metric) for name in (comparison.subject, rule))
     return (
         f"Among providers that play {rule}, one owner earns {verdict} by serving {comparison.subject} as trained: "
         f"its own reward is {own:,.0f} against {other:,.0f} ({_with_interval(gain)})."

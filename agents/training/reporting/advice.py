@@ -1,11 +1,10 @@
 """How a trained provider does on nodes, and whether its market should run it. Test days never affect the advice."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from itertools import product
 from pathlib import Path
-from typing import Any
 
-from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.agents.evaluation.results import show
 from wwwserve.agents.evaluation.served import (
     COLUMNS,
@@ -26,6 +25,7 @@ from wwwserve.agents.training.config.settings import FineTuning
 from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.envs.config_files import Simulation
+from wwwserve.games import OPEN
 from wwwserve.reserve_model import FALLBACK, LEARNED
 from wwwserve.served_limits import ADVISED
 
@@ -38,44 +38,57 @@ _SLOW_TOLERANCE = 0.01
 
 @dataclass(frozen=True)
 class Advice:
-    """What a run has found out about serving its policy."""
+    """How nodes should serve a run's policy, or the shipped provider in its place."""
 
-    card_entries: dict[str, Any] = field(default_factory=dict)
-    comparison: Comparison | None = None  # for the report, in place of that with the baselines
+    policy: str
+    reserve: str
+    target_attainment: float
+    reason: str
+    make_or_buy: bool | None = None
+    make_or_buy_reason: str | None = None
+    gain_alone: float | None = None  # of the first member, as a share of its rent
+
+    def __str__(self) -> str:
+        return f"Validation on other episodes advises serving {self.policy} under reserve={self.reserve}."
 
 
-def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> Advice:
-    """Choose the reserve with the higher welfare in validation, unless only the other one meets the target.
+def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> tuple[list[ServedResult], Advice | None]:
+    """Score a policy as served, and choose its limits.
 
-    Then decide on the make-or-buy limit, unless the scenario sets it.
+    The reserve is that with the higher welfare in validation, unless only the other one meets the target.
     """
     if not run.trains_provider:
-        return Advice()
-    episodes, target = max(run.eval_seeds // 2, 2), target_of(run)
+        return [], None
+    episodes, target = validation_episodes(run), target_of(run)
     reserves = dict.fromkeys([FALLBACK, run.served_reserve] if run.market.payment else [run.served_reserve])
     candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in reserves]
-    entries = _score(run, candidates, episodes, tracker, steps)[1]
-    if run.market.payment:
-        usual = Simulation(env=run.env.for_training(), market=run.market)
-        results = _compare(usual, candidates, episodes, VALIDATION_SEED, "validation")
-        best = max(reversed(results), key=lambda result: (result.attainment.mean() >= target, result.rewards.sum()))
-        reason = "it has the highest welfare" + (" that meets the target" if best.attainment.mean() >= target else "")
-        entries["advice"] = {
-            "policy": THIS_POLICY,
-            "reserve": best.deployment.reserve,
-            "target_attainment": target,
-            "reason": reason,
-        }
-        if leaves_make_or_buy_open(run):
-            entries["advice"] |= _advise_make_or_buy(usual, best.deployment, run.eval_seeds)
-    return Advice(entries)
+    served = _score(run, candidates, episodes, tracker, steps)
+    if not run.market.payment:
+        return served, None
+    usual = Simulation(env=run.env.for_training(), market=run.market)
+    results = _compare(usual, candidates, episodes, VALIDATION_SEED, "validation")
+    best = max(reversed(results), key=lambda result: (result.attainment.mean() >= target, result.rewards.sum()))
+    reason = "it has the highest welfare" + (" that meets the target" if best.attainment.mean() >= target else "")
+    limit = _advise_make_or_buy(usual, best.deployment, run.eval_seeds) if leaves_make_or_buy_open(run) else (None, None)
+    return served, Advice(THIS_POLICY, best.deployment.reserve, target, reason, *limit)
+
+
+def validation_episodes(run: RunSettings) -> int:
+    return max(run.eval_seeds // 2, 2)
+
+
+def rival_with_best_limits(run: RunSettings) -> Deployment:
+    """Choose by welfare on validation episodes, among the limits that a trained policy may get."""
+    make_or_buy = (True, False) if leaves_make_or_buy_open(run) else (run.env.limits.make_or_buy is True,)
+    candidates = [Deployment(OPEN.rival, OPEN.rival, FALLBACK, *limits) for limits in product((True, False), make_or_buy)]
+    return max(candidates, key=lambda one: play_served(run, one, validation_episodes(run), VALIDATION_SEED).rewards.sum())
 
 
 def leaves_make_or_buy_open(run: RunSettings) -> bool:
     return run.env.limits.make_or_buy in (None, ADVISED)
 
 
-def _advise_make_or_buy(simulation: Simulation, deployment: Deployment, episodes: int) -> dict[str, Any]:
+def _advise_make_or_buy(simulation: Simulation, deployment: Deployment, episodes: int) -> tuple[bool, str]:
     """Keep the limit if one owner clearly loses without it, while its peers keep theirs and ask the highest markup."""
     limited = replace(deployment, as_trained=True, make_or_buy=True)
     peers = replace(limited, policy=f"{limited.policy}:x-x-x-{len(simulation.market.markups) - 1}")
@@ -92,30 +105,28 @@ def _advise_make_or_buy(simulation: Simulation, deployment: Deployment, episodes
         f"({gain.mean():+,.0f} ±{margin:,.0f} of its reward, in {episodes} validation episodes)"
     )
     print(f"advice: {'keep' if loses else 'lift'} the make-or-buy limit while this policy decides, since {reason}")
-    return {"make_or_buy": loses, "make_or_buy_reason": reason}
+    return loses, reason
 
 
-def advise_fine_tuning(run: RunSettings, settings: FineTuning, policy: Path, tracker: Tracker, steps: int) -> Advice:
+def advise_fine_tuning(
+    run: RunSettings, settings: FineTuning, policy: Path, tracker: Tracker, steps: int
+) -> tuple[list[ServedResult], Advice]:
     shipped = shipped_provider(run.market)
     candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in (FALLBACK, LEARNED)]
     advised, reason = _advise(run, settings, candidates, shipped)
-    results, entries = _score(run, candidates, run.eval_seeds, tracker, steps)
+    results = _score(run, candidates, run.eval_seeds, tracker, steps)
     by_deployment = {result.deployment: result for result in results}
-    entries["advice"] = _explain(run, by_deployment[advised], by_deployment[shipped], reason)
-    return Advice(entries, Comparison.as_served(results, advised if advised in candidates else candidates[-1], shipped))
+    return results, _explain(run, by_deployment[advised], by_deployment[shipped], reason)
 
 
-def _score(
-    run: RunSettings, candidates: Sequence[Deployment], episodes: int, tracker: Tracker, steps: int
-) -> tuple[list[ServedResult], dict[str, Any]]:
-    """Print and log the candidates beside the shipped provider and the control. Also returns the entry of the card."""
+def _score(run: RunSettings, candidates: Sequence[Deployment], episodes: int, tracker: Tracker, steps: int) -> list[ServedResult]:
+    """Print and log the candidates beside the shipped provider and the control."""
     others = [replace(other, reserve=candidates[-1].reserve) for other in (shipped_provider(run.market), control(run.market))]
     days = f", on {run.env.recorded.split or 'test'} days" if run.env.recorded else ""
     title = f"as served{days}, at a target of {target_of(run):g}"
     results = _compare(run, [*candidates, *others], episodes, run.eval_first_seed, title)
-    rows = served_rows(results)
-    tracker.table("eval/served", COLUMNS, rows, steps)
-    return results, {"served": [dict(zip(COLUMNS, row, strict=True)) for row in rows]}
+    tracker.table("eval/served", COLUMNS, served_rows(results), steps)
+    return results
 
 
 def _compare(simulation: Simulation, deployments: Sequence[Deployment], episodes: int, seed: int, title: str) -> list[ServedResult]:
@@ -162,16 +173,15 @@ def _advise(
     return shipped, f"{THIS_POLICY} {', and '.join(reasons)}"
 
 
-def _explain(run: RunSettings, advised: ServedResult, shipped: ServedResult, reason: str) -> dict[str, Any]:
+def _explain(run: RunSettings, advised: ServedResult, shipped: ServedResult, reason: str) -> Advice:
     deployment, target = advised.deployment, target_of(run)
-    advice = {"policy": deployment.label, "reserve": deployment.reserve, "target_attainment": target, "reason": reason}
     print(f"advice: serve {deployment.label} under reserve={deployment.reserve}. In validation, {reason}.")
     print("This assumes that all members follow it.")
     if advised.attainment.mean() < target:
         print(f"warning: in the evaluation above, it attains {advised.attainment.mean():.2%}, less than the target")
     if advised is shipped:
         print("It is the default, so a member who follows it alone changes nothing.")
-        return advice | {"gain_alone": 0.0}
+        return Advice(deployment.label, deployment.reserve, target, reason, gain_alone=0.0)
     lead = cell(estimate(advised.gain_over(shipped), mean), "+.3f")
     print(f"In the evaluation above, which does not affect the advice, that gain is {lead} (95% interval).")
     alone = play_served(run, deployment, run.eval_seeds, run.eval_first_seed, among=shipped.deployment)
@@ -180,4 +190,4 @@ def _explain(run: RunSettings, advised: ServedResult, shipped: ServedResult, rea
         f"If only the first member follows it, it gains {cell(estimate(gain, mean), '+.3f')} "
         f"of the cost of its GPU, and the market attains {alone.attainment.mean():.2%}."
     )
-    return advice | {"gain_alone": float(gain.mean())}
+    return Advice(deployment.label, deployment.reserve, target, reason, gain_alone=float(gain.mean()))

@@ -4,7 +4,6 @@ import os
 import shlex
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
 
 import yaml
 
@@ -12,12 +11,13 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.registry import THIS_POLICY, member_folder
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, TARGET, Engines, PolicyCard, node_setup
 from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.agents.training.reporting.advice import Advice
 from wwwserve.conf import names
 from wwwserve.envs import config_files
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 
 
-def next_commands(run: RunSettings, policy: Path, folder: Path, reserve: str | None = None) -> str:  # noqa: ARG001 - the card has it
+def next_commands(run: RunSettings, policy: Path, folder: Path) -> str:
     """Return the commands that check a policy against the simulator, and that serve it as it was trained."""
     _write_market(run, folder)
     path = _as_argument(policy)
@@ -32,22 +32,22 @@ def next_commands(run: RunSettings, policy: Path, folder: Path, reserve: str | N
     )
 
 
-def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: dict[str, Any]) -> str:
+def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advice) -> str:
     """Serve on the engine of the scenario's first provider. Another policy needs the settings that this one's card states."""
     market = _write_market(run, folder)
     first = run.env.providers[0]
     profile = first.profiles[0]
     cost = run.profiles[profile].cost_per_hour if first.cost_per_hour is None else first.cost_per_hour
     engine = f"--profile {shlex.quote(profile)} engine.cost_per_hour={cost:g}"
-    if advice["policy"] == THIS_POLICY:
+    if advice.policy == THIS_POLICY:
         return f"{_serve(f'{_as_argument(policy)} --as-trained', folder)} {engine}"
-    card = replace(PolicyCard.read(str(policy)), reserve=advice["reserve"])
+    card = replace(PolicyCard.read(str(policy)), reserve=advice.reserve)
     settings = node_setup(card, {AS_TRAINED: True}, engines=Engines(are_fake=True)).settings
     del settings[MISS_COST]  # it follows the ledger's rate
     if settings[TARGET] == TARGET_ATTAINMENT and not settings["capacity.min_running"]:  # once set, it keeps the engine running
         del settings[TARGET], settings["capacity.min_running"]
     words = [f"{key}={value:g}" if isinstance(value, float) else f"{key}={value}" for key, value in settings.items()]
-    return f"{_serve(advice['policy'], folder)} {engine} market={market} {shlex.join(words)}"
+    return f"{_serve(advice.policy, folder)} {engine} market={market} {shlex.join(words)}"
 
 
 def _serve(policy: str, folder: Path) -> str:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.policies.lineup import playable
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.algorithms.loop import Trained
@@ -53,5 +53,4 @@ class LearningCurve:
         self._tracker.log({"curve/welfare": self._welfare(replace(policy, quote=self._quote)), **self._baselines}, steps)
 
     def _welfare(self, policy: LoadedPolicy) -> float:
-        market = make_batch(self._simulation, policy, SEED, range(self._episodes), record=False)
-        return float(play_episodes(market, policy).rewards.sum(axis=1).mean())
+        return float(welfare_by_episode(self._simulation, policy, SEED, range(self._episodes)).mean())
