@@ -342,7 +342,7 @@ def _columns_of(market: "BatchedMarket", trajectory: Trajectory) -> tuple[np.nda
     rent = market.scenario.reward.gpu_cost * engines["always_on_dollars"]
     is_present = np.arange(market.providers) < market.present()[:, None]
     handed_over = market.supervisor.shares(market.networks)["handed_over_share"] if market.supervisor else np.zeros(market.networks)
-    counters = np.rec.fromarrays(list(counts.values()), names=list(counts))
+    counters = np.rec.fromarrays(list(counts.values()), dtype=[(name, np.int64) for name in counts])
     return trajectory.rewards, trajectory.unshaped_rewards, rent, is_present, handed_over, counters, usage
 
 
