@@ -329,7 +329,8 @@ class LineupResult:
     usage: NDArray[np.float64]  # a further axis has requests attained and missed, dollars spent, and those of always on
 
     def score(self, providers: int | None = None, *, pooled: bool = False) -> Score:
-        attained, missed, dollars, always_on = self.usage[:, :providers].sum(axis=(0, 1) if pooled else 1).T
+        columns = np.moveaxis(self.usage[:, :providers], 2, 0)
+        attained, missed, dollars, always_on = (column.sum(axis=None if pooled else 1) for column in columns)
         requests = np.maximum(attained + missed, 1.0)
         return Score(attained / requests, missed / requests, dollars / np.maximum(always_on, 1e-12))
 

@@ -7,6 +7,7 @@ from benchmarks.games import heads, report
 from benchmarks.games.policies import MARKETS, run_config
 from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from benchmarks.published import kept
+from wwwserve.agents.evaluation import episodes
 from wwwserve import Simulation, scenario, terms
 from wwwserve.agents.evaluation.statistics import crossed, mean
 
@@ -35,15 +36,15 @@ def test_held_level_is_chosen_on_other_episodes_than_it_is_scored_on(monkeypatch
 
 @pytest.mark.long
 def test_deviators_are_every_third_provider_that_is_present(monkeypatch):
-    play_episodes = heads.play_episodes
+    play_episodes = episodes.play_episodes
     steps, rewards = [], []
 
-    def record(market, policy):
+    def record(market, policy, on_install):
         trajectory = play_episodes(market, policy, on_actions=lambda actions: steps.append(actions[0].copy()))
         rewards.extend(trajectory.unshaped_rewards[0, : market.present()[0]])
         return trajectory
 
-    monkeypatch.setattr(heads, "play_episodes", record)
+    monkeypatch.setattr(episodes, "play_episodes", record)
     [reward] = heads.deviator_reward(run_config("dispatch"), "ppo_wwwserve", ":0-x-x", TEST_SEED, range(1))
     ever_accepts = np.any(steps, axis=0)[: len(rewards), 0]
     assert ever_accepts.tolist() == [provider % 3 > 0 for provider in range(len(rewards))]
