@@ -57,6 +57,7 @@ UNUSED: dict[str, tuple[object, ...]] = {
     "as_trained": (False,),
     "reserve": ("formula",),
     "make_or_buy": (None,),
+    "check_prices": (None,),
     "size_estimator": (None,),
     "sends_max_tokens": (True,),
     **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format", "format"), (None,)),
@@ -68,6 +69,8 @@ def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = UNUSE
     if isinstance(values, dict):
         if values.get("make_or_buy") == ADVISED:  # stored as true before cards had that advice
             values = values | {"make_or_buy": True}
+        if values.get("as_trained") and values.get("check_prices"):  # follows from it, and earlier releases lack it
+            values = values | {"check_prices": None}
         return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
     return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
 

@@ -209,6 +209,7 @@ class CapacitySettings:
     reserve: str | None = None
     make_or_buy: bool | None = None
     as_trained: bool = False
+    check_prices: bool = True
 
     def __post_init__(self) -> None:
         target = self.target_attainment

@@ -17,4 +17,6 @@ def served_limits(own: Mapping[str, Any]) -> dict[str, Any]:
         del limits["reserve"], limits["target_attainment"]
     if own.get("make_or_buy") is not None:
         del limits["make_or_buy"]
+    if own.get("check_prices") is None:
+        limits["check_prices"] = True
     return limits

@@ -340,6 +340,8 @@ def _limits(scenario: Scenario, group: Group) -> dict[str, Any]:
             del values["reserve"]
     if not limits.make_or_buy:
         values.pop("make_or_buy", None)
+    if not limits.check_prices:
+        values.pop("check_prices", None)
     for kind in (scenario.workloads[name] for name in group.workloads):
         values |= {f"{key}.{kind.service_tier}": getattr(kind, key) for key in ("ttft_s", "tpot_s") if getattr(kind, key)}
     return values

@@ -12,6 +12,8 @@ from rich.text import Text
 
 from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.evaluation.statistics import margin_of_error
+from wwwserve.agents.policies.handover import was_trained_under_limits
+from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy import PolicyLike, load
 from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
 from wwwserve.envs.batch import BatchedMarket
@@ -37,6 +39,12 @@ class Deployment:
     reserve: str = LEARNED  # empty = only the scenario's limits
     as_trained: bool = False
     make_or_buy: bool | None = None  # whether that limit applies while the policy decides; None = as on a node
+    check_prices: bool | None = None  # None = as on a node, unless the scenario sets it
+
+    def with_equal_limits(self, label: str, policy: PolicyLike) -> "Deployment":
+        """Give another policy these limits. One that was trained under limits keeps their weights, so the other gets them too."""
+        card = card_of(load(self.policy).policy)
+        return replace(self, label=label, policy=policy, as_trained=self.as_trained and not was_trained_under_limits(card))
 
 
 def control(terms: MarketConfig) -> Deployment:
@@ -88,8 +96,7 @@ def play_served(
     """
     own = simulation.env.limits
     if deployment.reserve:
-        limits = _limits_of(own, deployment if deployment.as_trained else among or deployment)
-        simulation = Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
+        simulation = as_served(simulation, deployment if deployment.as_trained else among or deployment)
     policy = load(deployment.policy, seed=seed)
     others, seats = (load(among.policy, seed=seed), {0: policy}) if among else (policy, {})
     played = play_lineup(simulation, others, seats, seed, episodes, on_install=partial(_set_limits, own, deployment, among))
@@ -97,11 +104,16 @@ def play_served(
     return ServedResult(deployment, 1.0 - score.missed_share, score.gpu_cost, rewards, played.rent, played.handed_over)
 
 
+def as_served(simulation: Simulation, deployment: Deployment) -> Simulation:
+    """Give all providers the limits of a deployment, and a node's forecasts."""
+    limits = _limits_of(simulation.env.limits, deployment)
+    return Simulation(env=replace(simulation.env.with_node_forecasts(), limits=limits), market=simulation.market)
+
+
 def _limits_of(own: OwnerLimits, deployment: Deployment) -> OwnerLimits:
     """Return the limits of a node with this deployment, in a scenario with `own` ones."""
     chosen = {"reserve": deployment.reserve, "as_trained": own.as_trained or deployment.as_trained}
-    if deployment.make_or_buy is not None:
-        chosen["make_or_buy"] = deployment.make_or_buy
+    chosen |= {key: getattr(deployment, key) for key in ("make_or_buy", "check_prices") if getattr(deployment, key) is not None}
     return replace(own, **served_limits(vars(own) | chosen) | chosen)
 
 

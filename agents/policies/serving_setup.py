@@ -30,6 +30,7 @@ NODE_WORD = "node."
 """Prefix of a local market's settings for nodes; all others are for the scenario."""
 OF_LIMITS = {
     **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", "reserve", "make_or_buy", "as_trained", *NO_LIMITS)},
+    "check_prices": "capacity.check_prices",
     "learn_profile": "engine.learn_profile",
     "admission": "limits.admission",
     "reject_set_back": "limits.reject_set_back",

@@ -18,6 +18,9 @@ from wwwserve.market.market_config import MICRO, MarketConfig
 
 _GOSSIPED = attrgetter(*membership.POSTED, *CAPACITY, *TRADE)
 
+_NEEDS_NO_ACTION = on.Quote, on.Price, on.Congestion, on.Accept, on.Decline, on.SendWork, on.AllStarted, on.PeerLost
+"""Answers that the caller reads, and news for an operator."""
+
 
 class Outcome(NamedTuple):
     executor: int
@@ -100,8 +103,8 @@ class Node:
     def execute(self, command: on.Command) -> None:
         network, now = self.network, self.network.now
         match command:
-            case on.Quote() | on.Price() | on.Accept() | on.Decline() | on.SendWork() | on.AllStarted() | on.PeerLost():
-                pass  # an answer that the caller reads, or news for an operator
+            case _ if isinstance(command, _NEEDS_NO_ACTION):
+                pass
             case on.RunLocally(request) | on.RunOnEngine(request):
                 self.engines[getattr(command, "engine", 0)].submit(request)
             case on.AskQuotes(request, peers):
@@ -181,19 +184,22 @@ class Node:
     def collect_quotes(self, request: str, sellers: list["Node"]) -> on.QuotesReceived:
         network, record = self.network, self.record_of(request)
         asked = on.QuoteRequested(request, **self.describe(request))
+        asked.wants_congestion = self.scheduler.autoscaler.limits.checks_prices
         costs: list[float | None] = [None] * len(sellers)
-        prices = [0.0] * len(sellers)
+        prices, congestion = [0.0] * len(sellers), [0.0] * len(sellers)
         for place, seller in enumerate(sellers):
             for command in seller.tell(asked):
                 if isinstance(command, on.Quote):
                     costs[place] = command.cost
+                elif isinstance(command, on.Congestion):
+                    congestion[place] = command.credits
                 elif isinstance(command, on.Price):
                     rates = payment.Rates(*command.rates)
                     max_micro = payment.bill_micro(self.scheduler.world.terms[0], rates, record.prompt_tokens, 0, record.max_tokens)
                     ask = self.asks[request, seller.index] = Ask(rates, max_micro)
                     prices[place] = ask.expected_price(record.prompt_tokens, record.forecast_tokens)
         wait_s = max(network.terms.quote_timeout_s if one.has_crashed else 2.0 * self.delay_s(one) for one in sellers)
-        received = on.QuotesReceived(request, costs, prices)
+        received = on.QuotesReceived(request, costs, prices, congestion)
         network.at(network.now + wait_s, self.tell, received)
         return received
 

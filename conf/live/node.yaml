@@ -68,6 +68,7 @@ capacity:
   headroom: null                              # goodput that runs under a target, over the recent peak or a market's forecast; raise it against sudden steps; null = 1.2, and 1.1 for a market
   reserve: null                               # what sizes the market's reserve on a provider: formula, learned, fallback (the policy decides, and the reserve returns after misses), or the folder of a trained one; a headroom that you set stays a lower bound; null = learned, or formula if you set headroom
   make_or_buy: null                           # stop buying what the own engine would make for less, judged by the bills, where peers set prices; null = true on a provider with a target, unless its card advises otherwise under as_trained
+  check_prices: true                          # a target discounts only a fair price, and the rest of an ask counts in full; false = it discounts every price
   as_trained: false                           # follow the card of the policy for what you have not set: market, role, objectives, interval, limits and reserve; limits only veto it, and the default provider takes over outside its training
   dry_run: false                              # release nothing, and report what the policy would have released
   min_running: null                           # engines of each model that are never released; with 0, a request may wait for a start; null = 1, or 0 with release_after_idle_s, and for the only engine of a provider unless you set its target

@@ -287,6 +287,7 @@ class OwnerLimits:
     reserve: str | None = "formula"  # of the market: formula, learned, fallback, a trained folder; null = as the card advises
     make_or_buy: bool | Literal["advised"] | None = None  # stop buying what costs less to make; null = only if served
     as_trained: bool = False  # limits only veto, and a policy hands over outside its training; without a target, as on a node
+    check_prices: bool | None = None  # the target discounts only a fair price; null = only if served
 
     @property
     def reserve_headroom(self) -> float:

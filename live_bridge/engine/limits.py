@@ -84,4 +84,5 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         make_or_buy=make_or_buy_of(settings)[0],
         as_trained=capacity.as_trained and not was_trained_under_limits(read_card(folder) if folder else {}),
         formula_inside=capacity.as_trained and capacity.reserve_name in (FORMULA, FALLBACK),
+        checks_prices=capacity.check_prices,
     )

@@ -26,6 +26,9 @@ class Candidate:
     reply: str = ""
     was_offered: bool = False
     lacks_learned_quote: bool = False  # and this node has one
+    congestion: float | None = None  # credits of `price`, as the peer states it
+    overcharge: float | None = None  # likewise, what it asks beyond congestion and a fair price; only where that counts more
+    weighted_price: float | None = None  # what the price without the congestion adds to `total`
 
 
 @dataclass(slots=True)
@@ -38,6 +41,7 @@ class Decision:
     quote: str = NO_QUOTE
     offers: int = 0
     own_total: float | None = None
+    own_weighted_price: float = 0.0
     peers: dict[str, Candidate] = field(default_factory=dict)
 
 

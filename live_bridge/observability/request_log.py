@@ -1,7 +1,7 @@
 """The records of recent requests, and their reports for GET /requests, the dashboard and spans. Words are made only on demand."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from itertools import chain, count, islice
 from typing import Any
@@ -135,13 +135,29 @@ class RequestLog:
                 sentences.append(f"The formula replaced the learned quote, which was missing at {lacking}.")
         candidates = dict(decision.peers)
         if decision.own_total is not None:
-            candidates = {self._runner.me: Candidate(total=decision.own_total, forecast_latency_s=own_latency_s)} | candidates
+            own = Candidate(total=decision.own_total, forecast_latency_s=own_latency_s, weighted_price=decision.own_weighted_price)
+            candidates = {self._runner.me: own} | candidates
+        if loser := _lost_by_price(candidates):
+            name = "this node" if loser == self._runner.me else self._name_of(loser)
+            sentences.append(f"The price decided: without prices, {name} would have had the lowest total.")
         return {
             "decided_s": decision.at_s,
             **_verdict(decision.reason, decision.quote),
             "explanation": " ".join(filter(None, sentences)),
             "candidates": [{"node": node, "name": self._name_of(node), **asdict(one)} for node, one in candidates.items()],
+            "price_decided": loser is not None,
         }
+
+
+def _lost_by_price(candidates: Mapping[str, Candidate]) -> str | None:
+    """Return the candidate that would have had the lowest total if no price had counted, unless it has that anyway."""
+    totals = {
+        node: (one.total, one.total - (one.weighted_price or 0.0)) for node, one in candidates.items() if one.total is not None
+    }
+    if not totals:
+        return None
+    best = min(totals, key=lambda node: totals[node][1])
+    return best if totals[best][1] < min(totals.values())[1] else None
 
 
 def _verdict(reason: str, quote: str) -> dict[str, str | None]:

@@ -124,9 +124,9 @@ class _Lengths:
         return counted if now - self.counted_s < _CORRECTION_S else min(counted, stated)
 
 
-_FLAGS = "needs_peer", "is_overflow", "wants_learned_quote", "doubts_forecast"
+_FLAGS = "needs_peer", "is_overflow", "wants_learned_quote", "doubts_forecast", "wants_congestion"
 """The origin's engines cannot execute the work; they can, but too late; all its bidders have a learned quote; it does not know
-yet how long its answers are."""
+yet how long its answers are; it checks prices."""
 DOUBT_S = 30.0
 """Market seconds for which paid work with such a forecast holds the engines."""
 
@@ -143,6 +143,10 @@ def _has_flag(offer: Offer, flag: str) -> bool:
 
 def details_of(offer: Offer) -> list[Any]:
     return [*offer.details, WANTS_LEARNED_QUOTE] if _has_flag(offer, "wants_learned_quote") else [*offer.details]
+
+
+def wants_congestion(offer: Offer) -> bool:
+    return _has_flag(offer, "wants_congestion")
 
 
 class PaidWork(NamedTuple):
@@ -261,6 +265,9 @@ class DelegationServer:
         content = orjson.loads(message.body)
         coverage = self._sales.fit_coverage(message.sender, read_coverage(content) or Coverage(), content.get("pays_by"))
         return self.seller.ask(message.sender, offer, coverage, contexts, price)
+
+    def has_fixed_price(self, offer: Offer) -> bool:
+        return self.seller.has_fixed_price(self._models_for(offer), self._models.own)
 
     def _models_for(self, offer: Offer) -> list[str]:
         """Return the models that may answer."""

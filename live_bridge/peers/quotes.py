@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from http import HTTPStatus
+from typing import TypeGuard
 
 from live_bridge.config import defaults
 from live_bridge.context import NodeContext
@@ -16,9 +17,9 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.server import Response
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
-from live_bridge.peers.delegation_server import DelegationServer, details_of, other_terms
+from live_bridge.peers.delegation_server import DelegationServer, details_of, other_terms, wants_congestion
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import AskQuotes, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
+from live_bridge.scheduler.events import AskQuotes, Congestion, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
 from live_bridge.token_bucket import TokenBucket
 from live_bridge.trade.asks import Ask, read_ask
 from wwwserve.market.autoscaler.placement import EXPERIENCE_S
@@ -65,34 +66,41 @@ class QuoteExchange:
         timeout_s = node.runner.terms.quote_timeout_s
         self._wait_s = max(node.runner.clock.to_wall_seconds(timeout_s), min(timeout_s, _LEAST_WAIT_S))
         node.runner.register(AskQuotes, lambda ask: node.spawn(self._ask_all(ask)))
-        node.runner.register(Quote, lambda _: None)  # `answer` sends it
+        for kind in Quote, Congestion:
+            node.runner.register(kind, lambda _: None)  # `answer` sends it
 
     async def _ask_all(self, ask: AskQuotes) -> None:
         runner, since_s = self._node.runner, time.monotonic()
         costs: list[float | None] = [None] * len(ask.peers)
+        congestion = dict.fromkeys(ask.peers, 0.0)
         try:
             async with self._turns:
                 if job := runner.jobs.get(ask.request):
-                    costs = await asyncio.gather(*(self._ask(job, peer, since_s) for peer in ask.peers))
+                    costs = await asyncio.gather(*(self._ask(job, peer, since_s, congestion) for peer in ask.peers))
         finally:  # a client waits for this request, even after an internal error
             if job := runner.jobs.get(ask.request):
                 event = QuotesReceived(ask.request, costs)
                 if runner.terms.payment_rule:
                     event.asks = [self._price(job, peer, cost) for peer, cost in zip(ask.peers, costs, strict=True)]
+                    event.congestion = [*congestion.values()]
                 runner.dispatch(event)
 
     def _price(self, job: InFlightRequest, peer: str, cost: float | None) -> float:
         return 0.0 if cost == CANNOT_QUOTE else self._client.expected_price(job, peer)
 
-    async def _ask(self, job: InFlightRequest, peer: str, since_s: float) -> float | None:
+    async def _ask(self, job: InFlightRequest, peer: str, since_s: float, congestion: dict[str, float]) -> float | None:
+        """Return a peer's quote, and note the `congestion` that it states."""
         known, now_s = self._peer(peer), time.monotonic()
         if not self._client.may_quote(job, peer) or known.late_s > since_s:
             return None
         if now_s < known.unable_s + _ASK_AGAIN_S or known.sent.take(1, now_s):
             return CANNOT_QUOTE
+        question = self._client.describe(job, peer)
+        if checks_prices := self._node.runner.view.checks_prices():
+            question["wants_congestion"] = True
         try:
             async with asyncio.timeout(self._wait_s):
-                status, answer = await self._peer_client.call(peer, QUOTE, self._client.describe(job, peer), self._wait_s)
+                status, answer = await self._peer_client.call(peer, QUOTE, question, self._wait_s)
         except (TimeoutError, PeerUnavailableError) as error:
             status, answer = getattr(error, "status", 0), None
         result, cost = _read(status, answer)
@@ -107,6 +115,8 @@ class QuoteExchange:
         elif result == "unsupported":
             known.unable_s = now_s
         elif result == "quoted" and self._node.runner.terms.payment_rule and isinstance(answer, dict):
+            if checks_prices and _is_cost(stated := answer.get("congestion")):
+                congestion[peer] = float(stated)
             return cost if self._accepts(job, peer, read_ask(answer.get("ask"))) else None
         return cost
 
@@ -137,11 +147,14 @@ class QuoteExchange:
                 asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, details)
                 asked.is_only_here, asked.has_deadline = server.is_only_here(origin, offer), offer.has_deadline
                 asked.engines = server.engines_for(offer)
+                asked.wants_congestion, asked.has_fixed_price = wants_congestion(offer), server.has_fixed_price(offer)
                 for command in runner.dispatch(asked):
                     if isinstance(command, Quote):
                         cost = command.cost
                     elif isinstance(command, Price):
                         reply = {"ask": server.ask_for(message, offer, command).to_json()}
+                    elif isinstance(command, Congestion):
+                        reply = reply | {"congestion": command.credits}
             if cost is not None:
                 reply = reply | {"latency_s": runner.recorder.quoted_latency_s}
             if runner.view.has_learned_quote():
@@ -157,6 +170,10 @@ class QuoteExchange:
         return _OPTIMISM / math.sqrt(1 + evidence)
 
 
+def _is_cost(value: object) -> TypeGuard[float]:
+    return isinstance(value, int | float) and not isinstance(value, bool) and 0.0 <= value < math.inf
+
+
 def _read(status: int, answer: object) -> tuple[str, float | None]:
     """Classify a peer's answer (status 0: there was none), and return its cost if it counts."""
     match status, answer:
@@ -166,6 +183,6 @@ def _read(status: int, answer: object) -> tuple[str, float | None]:
             return "unsupported", CANNOT_QUOTE
         case (200, {"cost": None}) | (HTTPStatus.TOO_MANY_REQUESTS, _):
             return "declined", None
-        case 200, {"cost": int() | float() as cost} if not isinstance(cost, bool) and 0.0 <= cost < math.inf:
+        case 200, {"cost": cost} if _is_cost(cost):
             return "quoted", float(cost)
     return "invalid", None

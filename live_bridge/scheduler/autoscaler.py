@@ -72,6 +72,7 @@ class Autoscaler:
             node.keeps_headroom = int(self.limits.keeps_headroom)
             node.as_trained = int(self.limits.as_trained)
             node.formula_inside = int(self.limits.formula_inside)
+            node.checks_prices = int(self.limits.checks_prices)
             if not node.target:
                 node.in_reserve = node.must_start = 0
                 node.credit_shortage = 0.0

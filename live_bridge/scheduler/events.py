@@ -85,6 +85,8 @@ class QuoteRequested:
     is_only_here: bool = False  # as in OfferReceived
     has_deadline: bool = True
     engines: Sequence[int] = ()  # as in RequestArrived
+    wants_congestion: bool = False  # the buyer checks prices, so the answer also has `Congestion`
+    has_fixed_price: bool = False  # the owner's, which charges no congestion
 
 
 @dataclass(slots=True)
@@ -94,6 +96,7 @@ class QuotesReceived:
     request: str
     costs: list[float | None]  # in the order of the peers; None = no quote; CANNOT_QUOTE as in market/quotes.py
     asks: Sequence[float] = ()  # in the open market, their prices in credits, which `costs` leave out
+    congestion: Sequence[float] = ()  # the part of each price that its seller states as such
 
 
 @dataclass(slots=True)
@@ -415,8 +418,9 @@ class LimitsConfigured:
     make_or_buy: int = 0  # as in the provider's record
     starts_warm: bool = False  # it trades, and publishes its forecasts in full, from the first request; False = as up to 0.12.0
     never_forwards: bool = False  # the owner has fixed that level, which the reserve's mask may hide from decisions
-    as_trained: bool = False  # this and the next as in the provider's record
+    as_trained: bool = False  # this and the next two as in the provider's record
     formula_inside: bool = False
+    checks_prices: bool = False
 
 
 @dataclass(slots=True)
@@ -631,6 +635,14 @@ class Price:
 
 
 @dataclass(slots=True)
+class Congestion:
+    """The credits of a `Price` that charge for harm to running requests. `Quote` leaves them out."""
+
+    request: str
+    credits: float
+
+
+@dataclass(slots=True)
 class SendOffer:
     """Offer a request to a peer; if it accepts, hold the price in escrow."""
 
@@ -730,7 +742,7 @@ class Ignored:
 
 
 Command = (
-    RunLocally | Fail | Reject | SendOffer | AskQuotes | Quote | Price | SendWork | Accept | Decline | AbandonPeer
+    RunLocally | Fail | Reject | SendOffer | AskQuotes | Quote | Price | Congestion | SendWork | Accept | Decline | AbandonPeer
     | StartDuel | CancelDuplicate | RequestVote | SettleDuel | CancelDuel
     | RunOnEngine | StartEngine | ReleaseEngine | AllStarted | AdmitLater
     | MoveStake | SendGossip | PeerLost | Ignored | Message

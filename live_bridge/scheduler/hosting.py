@@ -7,7 +7,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.demand_refunds import shape_of
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.tables import SELF, PeerTable
-from wwwserve.market import admission, capacity, protocol, provider, quotes
+from wwwserve.market import admission, capacity, payment, protocol, provider, quotes
 from wwwserve.market.action import TIERS
 from wwwserve.market.queues import NONE, RESERVED, USER, count_queued
 
@@ -48,8 +48,14 @@ class Hosting:
         out: list[on.Command] = []
         if cost < quotes.NO_QUOTE and self.config.terms.payment:
             rates, cached, charged = engine.price(self.world.request[r], now)
-            cost = max(cost - quotes.price_weight(engine.node) * charged, 0.0)  # the buyer adds the price
             out.append(on.Price(asked.request, [*rates], cached))
+            if not asked.wants_congestion:
+                charged *= quotes.price_weight(engine.node)
+            elif asked.has_fixed_price:
+                charged = 0.0
+            else:
+                out.append(on.Congestion(asked.request, charged * payment.miss_price(self.world.terms[0])))
+            cost = max(cost - charged, 0.0)  # the buyer adds the price
         self.requests.close(r)
         return [*out, on.Quote(asked.request, cost if cost < quotes.NO_QUOTE else None)]
 

@@ -8,7 +8,7 @@ from live_bridge.execution.job import NO_CREDIT, OWNERS_LIMITS, InFlightRequest
 from live_bridge.execution.record import NO_QUOTE, OF_PEERS, Candidate, Decision, EngineChoice, RequestRecord
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
-from live_bridge.scheduler.routing import believed_total
+from live_bridge.scheduler.routing import believed_total, weighted_price
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF
 from live_bridge.scheduler.view import SchedulerView
@@ -177,8 +177,9 @@ class Recorder:
         decision, request = record.last, self._scheduler.world.request[r]
         if not decision.needs_peer and request.own_cost < math.inf:
             decision.own_total = request.own_cost
-        for (peer, candidate), cost, ask in zip(decision.peers.items(), event.costs, request.ask, strict=False):
-            candidate.price = ask or candidate.price
+            decision.own_weighted_price = request.own_price
+        for slot, ((peer, candidate), cost) in enumerate(zip(decision.peers.items(), event.costs, strict=False)):
+            candidate.price = request.ask[slot] or candidate.price
             if self._quoter.is_learned and self._view.forces_formula(peer):
                 candidate.lacks_learned_quote = True
             if cost is None:
@@ -189,6 +190,16 @@ class Recorder:
                 candidate.quote = candidate.total = cost
                 candidate.reply = "quoted"
                 record.quote = decision.quote
+                if request.ask[slot]:
+                    self._note_price(candidate, r, slot, event.congestion[slot] if event.congestion else 0.0)
+
+    def _note_price(self, candidate: Candidate, r: int, slot: int, congestion: float) -> None:
+        world = self._scheduler.placement.engine_of(r).world
+        request = world.request[r]
+        candidate.congestion = congestion = min(congestion, request.ask[slot])
+        candidate.weighted_price = weighted_price(world, request, slot) - congestion / payment.miss_price(world.terms[0])
+        if quotes.discounts_fair_price_only(world.node[SELF]):
+            candidate.overcharge = max(request.undiscounted[slot] - congestion, 0.0)
 
     def _refusal(self, record: RequestRecord, peer: str, otherwise: str) -> str:
         reply = self._jobs[record.id].replies.get(peer, "declined")

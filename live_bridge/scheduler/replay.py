@@ -120,6 +120,15 @@ def _add_handover_and_refunds(scheduler: Scheduler) -> None:
         engine.has_standby_levels = engine.is_switched_by_standby = False
 
 
+def _add_price_check(scheduler: Scheduler) -> None:
+    scheduler.autoscaler.limits.checks_prices = False
+    for engine in scheduler.engines:
+        engine.node.checks_prices = 0
+    for request in scheduler.world.request:
+        request.undiscounted = [0.0] * len(request.ask)
+        request.own_price = 0.0
+
+
 MIGRATIONS = {
     1: upgrade_scheduler,
     2: _move_into_parts,
@@ -129,6 +138,7 @@ MIGRATIONS = {
     6: _add_measured_load,
     7: _add_never_forwards,
     8: _add_handover_and_refunds,
+    9: _add_price_check,
 }
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)

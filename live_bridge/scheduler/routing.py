@@ -244,6 +244,8 @@ class PeerOnlyRouter:
     def quotes_received(self, r: int, costs: Sequence[float | None], now: float) -> list[on.Command]:
         record = self.world.request[r]
         record.asked = 1
+        if quotes.discounts_fair_price_only(self.node):  # no own engine tells what a fair price is
+            record.undiscounted[:] = record.ask
         self.quoted[r] = {record.bidder[slot]: cost for slot, cost in enumerate(costs) if cost is not None and cost >= 0.0}
         return self._offer(r, now)
 
@@ -356,7 +358,11 @@ class PeerOnlyRouter:
 def believed_total(world: World, record: Request, slot: int, quote: float, offers_then: int, now: float) -> float:
     """Return what the origin makes of a bidder's quote and price (misses), as `protocol._take_cheapest` does."""
     believed = quotes.believed_cost(world.reputation[record.bidder[slot]], quote, offers_then, now)
-    return believed + quotes.purchase_weight(world.node[SELF]) * _in_misses(world, record.ask[slot])
+    return believed + weighted_price(world, record, slot)
+
+
+def weighted_price(world: World, record: Request, slot: int) -> float:
+    return quotes.price_cost(world.node[SELF], record, slot, payment.miss_price(world.terms[0])) if record.ask[slot] else 0.0
 
 
 def _in_misses(world: World, price: float) -> float:

@@ -286,6 +286,7 @@ class Scheduler:
         if r is None or (record := self.world.request[r]).state != OFFERED or record.asked or record.bidders != len(costs):
             return [on.Ignored("answer_without_offer")]
         record.ask[: len(costs)] = event.asks or [0.0] * len(costs)
+        record.undiscounted[: len(costs)] = [*map(min, event.congestion, event.asks)] or [0.0] * len(costs)
         return self._router(r).quotes_received(r, costs, now)
 
     def _offer_answered(self, request: str, peer: str, answer: on.Answer, now: float) -> list[on.Command]:

@@ -203,6 +203,10 @@ class SchedulerView:
     def has_learned_quote(self) -> bool:
         return bool(self._scheduler.world.quoter[SELF].is_learned)
 
+    def checks_prices(self) -> bool:
+        scheduler = self._scheduler
+        return scheduler.autoscaler.limits.checks_prices and bool(scheduler.config.terms.payment)
+
     def wants_learned_quote(self, request: str) -> bool:
         slot = self._scheduler.slots.get(request)
         return slot is not None and self.has_learned_quote() and not self._scheduler.world.request[slot].wants_formula

@@ -54,6 +54,11 @@ class Seller:
         root = listed[model].get("root", model)
         return next((name for name in priced if listed[name].get("root", name) == root), model)
 
+    def has_fixed_price(self, models: Collection[str], listed: Mapping[str, dict[str, Any]]) -> bool:
+        """Whether `trade.price` replaces the policy's ask, whichever of these models answers."""
+        prices = self.limits.price
+        return bool(prices) and all(owners_rates(prices, self.priced_name(model, listed)) for model in models)
+
     def _with_owners_prices(self, rates: Rates, models: Collection[str]) -> tuple[Rates, Rates]:
         """Return the rates to ask, and the owner's part in them. Of several models that may answer, the costliest counts."""
         fixed = [owners_rates(self.limits.price, model) for model in models]

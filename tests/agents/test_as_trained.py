@@ -142,9 +142,16 @@ def test_a_lifted_limit_keeps_its_books_and_applies_from_a_handover_until_the_re
     assert applies == [(0, 0), (1, 1), (0, 0)]
 
 
+@pytest.mark.parametrize(("as_trained", "make_or_buy"), [(True, False), (True, True), (False, None)])
+def test_under_equal_limits_the_rival_gains_exactly_nothing(as_trained, make_or_buy):
+    market = simulation({"env.limits.as_trained": False})
+    owner = Deployment("owner", "tuned_pricing_rule", "fallback", as_trained, make_or_buy)
+    peers = owner.with_equal_limits("peers", "tuned_pricing_rule")
+    assert np.array_equal(play_served(market, owner, 2, 0, among=peers).rewards, play_served(market, peers, 2, 0).rewards)
+
+
 @pytest.mark.parametrize("limits", [(True, False), (False, True)])
 def test_among_an_owner_that_is_served_as_trained_each_peer_has_its_own_limits(monkeypatch, limits):
-    """Only so can the rival's own episodes be the reference for one owner's gain."""
     market = simulation({"env.limits.as_trained": False})
     rival = Deployment("rival", "tuned_pricing_rule", "fallback", *limits)
     expected = play_served(market, rival, 2, 0).rewards

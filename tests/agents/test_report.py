@@ -117,19 +117,19 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_pat
     lead = welfare(policy, run.eval_first_seed, 16) - welfare("pricing_autoscaler", run.eval_first_seed, 16)
     assert (stored["seeds"], stored["verdict"]["lead"][0]) == (2, pytest.approx(lead, rel=1e-5))
     assert "In 144 agent-steps" in out and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in out
-    rival = Deployment(
-        "rival", "tuned_pricing_rule", "fallback", *map(stored["rival"].get, ("rule_as_trained", "rule_make_or_buy"))
-    )
+    limits = map(stored["rival"].get, ("rule_as_trained", "rule_make_or_buy", "rule_check_prices"))
+    rival = Deployment("rival", "tuned_pricing_rule", "fallback", *limits)
     advice = read_card(policy)["advice"]
     assert advice["make_or_buy"] is False and "does not clearly lose" in advice["make_or_buy_reason"]
     by_its_card = Deployment("own", str(policy), advice["reserve"], True)
-    everyone, alone, rivals = (
+    peers = Deployment("peers", "tuned_pricing_rule", advice["reserve"], True, False)
+    everyone, alone, rivals, along = (
         play_served(run, one, 16, run.eval_first_seed, among=among).rewards
-        for one, among in ((by_its_card, None), (by_its_card, rival), (rival, None))
+        for one, among in ((by_its_card, None), (by_its_card, peers), (rival, None), (peers, None))
     )
     unlimited = welfare(policy, run.eval_first_seed, 16) - welfare("tuned_pricing_rule", run.eval_first_seed, 16)
     leads = [stored["rival"][name][0] for name in ("lead_as_trained", "lead_without_limits", "owner_gain")]
-    assert leads == pytest.approx([(everyone - rivals).sum() / 16, unlimited, (alone - rivals)[:, 0].mean()], rel=1e-5)
+    assert leads == pytest.approx([(everyone - rivals).sum() / 16, unlimited, (alone - along)[:, 0].mean()], rel=1e-5)
     *_, scores = csv.DictReader((tmp_path / "metrics.csv").read_text().splitlines())
     logged = [float(scores[f"eval/{name}"]) for name in ("lead", "lead_as_trained", "lead_without_limits", "owner_gain")]
     assert logged == pytest.approx([lead, *leads], rel=1e-5)

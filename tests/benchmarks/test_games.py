@@ -7,8 +7,8 @@ from benchmarks.games import heads, report
 from benchmarks.games.policies import MARKETS, run_config
 from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from benchmarks.published import kept
-from wwwserve.agents.evaluation import episodes
 from wwwserve import Simulation, scenario, terms
+from wwwserve.agents.evaluation import episodes
 from wwwserve.agents.evaluation.statistics import crossed, mean
 
 

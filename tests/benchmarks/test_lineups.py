@@ -32,8 +32,8 @@ def crossplay_table():
 
 
 def served(*, as_trained):
-    owner = Deployment("", "ppo_router", FALLBACK, as_trained)
-    result = play_served(waves(), owner, 2, 7, among=Deployment("", "ppo_provider_v4"))
+    owner = Deployment("", "ppo_router", FALLBACK, as_trained, check_prices=False)
+    result = play_served(waves(), owner, 2, 7, among=Deployment("", "ppo_provider_v4", check_prices=False))
     return [result.rewards[:, 0].sum(), result.attainment.sum(), result.gpu_cost.sum(), result.rent.sum(), result.handed_over.sum()]
 
 

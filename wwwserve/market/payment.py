@@ -166,6 +166,13 @@ def _apply_rule(rule: int, seller: Seller, sale: Sale) -> float:
 @hot
 def price_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, congestion: float, surplus: float) -> float:
     """Apply the market's payment rule; the price is not yet capped."""
+    return price_at(terms, node, seller, job, node.markup, congestion, surplus)
+
+
+@hot
+def price_at(
+    terms: Terms, node: provider.Provider, seller: Seller, job: Job, markup: float, congestion: float, surplus: float
+) -> float:
     tokens = job.tokens
     prompt = tokens.uncached + tokens.cached
     cost = total_of(tokens, job.token_costs)
@@ -177,7 +184,7 @@ def price_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, co
         list_price=1e-6 * terms.tier_price_micro[job.tier] + 1e-9 * terms.price_per_ktoken_micro * (prompt + tokens.output),
         cost=cost,
         market_cost=cost * node.cost_advantage,
-        markup=node.markup,
+        markup=markup,
         congestion=congestion,
         load=node.market_load,
         surplus=surplus,

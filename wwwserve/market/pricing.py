@@ -81,8 +81,10 @@ def is_bound_by_make_or_buy(node: Provider) -> bool:
 
 @jit
 def has_expensive_peers(node: Provider) -> bool:
-    """Whether gossip shows high prices to a buyer without the make-or-buy limit. Never under the formula, as in released logs."""
-    return not is_bound_by_make_or_buy(node) and node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
+    """Whether gossip shows high prices to a buyer that judges neither asks nor bills, as in event logs up to 0.15.0."""
+    if node.checks_prices == 1 or is_bound_by_make_or_buy(node):
+        return False
+    return node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
 
 
 @jit

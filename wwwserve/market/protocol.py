@@ -292,7 +292,7 @@ def _draw_bidders(world: quotes.Tables, origin: int, request: Request) -> None:
         request.bidder[slot] = peer
         request.bidder_offers[slot] = world.reputation[peer_row(world, origin, peer)].offers
         request.quote[slot] = quotes.NO_QUOTE
-        request.ask[slot] = 0.0
+        request.ask[slot] = request.undiscounted[slot] = 0.0
         request.bidders += 1
 
 
@@ -314,11 +314,21 @@ def quotes_received(world: quotes.Tables, origin: int, index: int, now: float) -
     request.own_cost = quotes.own_bid(world, origin, request, now)
     if node.overpays == 1 and request.own_cost < quotes.NO_QUOTE:
         make_or_buy.record_quotes(node, world.terms[0], world.profile[origin], request, now)
+    if world.terms[0].payment_rule and quotes.discounts_fair_price_only(node):
+        _check_asks(world, origin, request)
     for slot in range(request.bidders):
         if request.quote[slot] == quotes.CANNOT_QUOTE:
             fits = quotes.forecast(world, origin, request, 0)[1] <= node.forward_above[request.tier] * (request.deadline_s - now)
             request.quote[slot] = quotes.NO_QUOTE if fits else 0.9 * min(request.own_cost, NO_LIMIT)
     _offer_to_next(world, origin, index, now)
+
+
+@jit
+def _check_asks(world: quotes.Tables, origin: int, request: Request) -> None:
+    uncached = quotes.fair_price(world, origin, request, 0)
+    for slot in range(request.bidders):
+        is_warm = request.bidder[slot] == quotes.warm_host(request)
+        quotes.check_ask(request, slot, quotes.fair_price(world, origin, request, request.shared_tokens) if is_warm else uncached)
 
 
 @jit
@@ -331,7 +341,7 @@ def _take_cheapest(world: quotes.Tables, origin: int, request: Request, now: flo
         reputation = world.reputation[peer_row(world, origin, request.bidder[slot])]
         price = request.ask[slot] / miss_price
         request.quote[slot] = max(request.quote[slot], price)  # a low quote cannot hide a high ask
-        cost = quotes.purchase_weight(world.node[origin]) * price + quotes.believed_cost(
+        cost = quotes.price_cost(world.node[origin], request, slot, miss_price) + quotes.believed_cost(
             reputation, request.quote[slot] - price, request.bidder_offers[slot], now
         )
         runner_up = min(runner_up, max(cost, least))

@@ -108,6 +108,8 @@ class Request(EngineRequest):
     own_cost: float  # of keeping the request: only cheaper peers get an offer
     quoted: float  # by the peer that got the last offer, without its ask
     ask: Annotated[list[float], MAX_QUOTES]  # credits, for the forecast tokens; a part of each quote in the open market
+    undiscounted: Annotated[list[float], MAX_QUOTES]  # the part of each ask that counts in full: congestion and overcharge
+    own_price: float  # what the origin's own ask adds to `own_cost`
     agreed: float  # ask of the peer that got the last offer
     surplus: float  # credits by which that peer is cheaper than the next best choice
     max_tokens: Int32  # of its answer

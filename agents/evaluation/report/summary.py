@@ -120,7 +120,7 @@ def describe_owner_gain(comparison: Comparison) -> str:
         verdict = "less"
     own, other = (comparison.mean(name, comparison.metric) for name in (comparison.subject, rule))
     return (
-        f"Among providers that play {rule}, one owner earns {verdict} by serving {comparison.subject} as trained: "
+        f"Among providers that play {rule} under the same limits, one owner earns {verdict} by serving {comparison.subject}: "
         f"its own reward is {own:,.0f} against {other:,.0f} ({_with_interval(gain)})."
     )
 

@@ -1,5 +1,6 @@
 """How a trained provider does on nodes, and whether its market should run it. Test days never affect the advice."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import product
@@ -78,10 +79,18 @@ def validation_episodes(run: RunSettings) -> int:
 
 
 def rival_with_best_limits(run: RunSettings) -> Deployment:
-    """Choose by welfare on validation episodes, among the limits that a trained policy may get."""
+    """Choose by welfare on validation episodes, among the limits that a trained policy may get. The better half plays more."""
     make_or_buy = (True, False) if leaves_make_or_buy_open(run) else (run.env.limits.make_or_buy is True,)
-    candidates = [Deployment(OPEN.rival, OPEN.rival, FALLBACK, *limits) for limits in product((True, False), make_or_buy)]
-    return max(candidates, key=lambda one: play_served(run, one, validation_episodes(run), VALIDATION_SEED).rewards.sum())
+    given = run.env.limits.check_prices
+    limits = product((True, False), make_or_buy, (True, False) if given is None else (given,))
+    candidates = [Deployment(OPEN.rival, OPEN.rival, FALLBACK, *one) for one in limits]
+    # a rule that is served as trained counts every price in full
+    welfare = {one: 0.0 for one in candidates if not (one.as_trained and one.check_prices is False and given is None)}
+    for draw, factor in enumerate((1, 3)):
+        for one in welfare:
+            welfare[one] += play_served(run, one, factor * validation_episodes(run), VALIDATION_SEED + draw).rewards.sum()
+        welfare = dict(sorted(welfare.items(), key=lambda item: -item[1])[: math.ceil(len(welfare) / 2)])
+    return next(iter(welfare))
 
 
 def leaves_make_or_buy_open(run: RunSettings) -> bool:

@@ -90,27 +90,28 @@ def assess_policy(run: RunSettings, result: Result, verdict: Comparison | None, 
 
     began_s, episodes = time.process_time(), verdict.episodes
     subject = Deployment(name, str(result.policy.resolve()), advice.reserve, as_trained=True, make_or_buy=advice.make_or_buy)
-    with progress_bar("lead as trained", 5) as advance:
+    peers = subject.with_equal_limits(rule, rule)
+    with progress_bar("lead as trained", 6) as advance:
         rival = rival_with_best_limits(run)
         advance()
         played = []
-        for deployment, among in (subject, None), (subject, rival), (rival, None):
+        for deployment, among in (subject, None), (rival, None), (subject, peers), (peers, None):
             played.append(play_served(run, deployment, episodes, seed, among=among).metrics())
             advance()
         metrics = {**verdict.metrics, rule: {"welfare": welfare_by_episode(run, load(rule, seed=seed), seed, episodes)}}
         advance()
     print(f"lead over {rule}: {episodes} episodes took {time.process_time() - began_s:.1f} CPU seconds")
-    everyone, alone, rivals = played
+    everyone, rivals, alone, along = played
     as_trained = Comparison(
         {name: everyone, rule: rivals}, name, rule, "the best rule that a node can run", condition="Served as trained"
     )
-    owner = replace(as_trained, metrics={name: alone, rule: rivals}, condition="One owner", metric="own_reward")
+    owner = replace(as_trained, metrics={name: alone, rule: along}, condition="One owner", metric="own_reward")
     condition = "Under the scenario's limits" if run.env.limits.target_attainment else "Without limits"
     unlimited = replace(as_trained, metrics=metrics, condition=condition)
 
     leads = {"lead_as_trained": as_trained.lead, "lead_without_limits": unlimited.lead, "owner_gain": owner.lead}
     stored = {"rule": rule, "episodes": episodes, **{key: rounded(lead) for key, lead in leads.items()}}
-    stored |= {"rule_as_trained": rival.as_trained, "rule_make_or_buy": rival.make_or_buy}
+    stored |= {"rule_as_trained": rival.as_trained, "rule_make_or_buy": rival.make_or_buy, "rule_check_prices": rival.check_prices}
     file = result.folder / "evaluation.json"
     write_results(file, json.loads(file.read_bytes()) | {"rival": stored})
     return replace(

@@ -27,6 +27,7 @@ def set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
         node.keeps_headroom = setting.keeps_headroom
         node.as_trained = setting.as_trained
         node.formula_inside = setting.formula_inside
+        node.checks_prices = setting.check_prices
         node.make_or_buy = setting.make_or_buy if world.terms[0].payment_rule else 0
 
 

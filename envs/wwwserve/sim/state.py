@@ -89,6 +89,7 @@ class SimConfig(Limits):
     as_trained: int
     formula_inside: int
     make_or_buy: int
+    check_prices: int
     engine_slowdown: float  # this and the next as in the scenario
     engine_slowdown_spread: float
     max_in_flight: int  # 0 = no limit

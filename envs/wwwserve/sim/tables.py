@@ -212,10 +212,11 @@ def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
     limits = scenario.limits if dispatch in ("market", "front_door") else OwnerLimits()
     has_target = limits.target_attainment is not None
     mode = partial(admission_mode, limits.admission, rejects=limits.reject_set_back)
+    switches = "make_or_buy", "check_prices"
     values = (
-        asdict(limits) | {"floor_headroom": limits.reserve_headroom, "make_or_buy": bool(limits.make_or_buy)}
+        asdict(limits) | {"floor_headroom": limits.reserve_headroom} | {key: bool(getattr(limits, key)) for key in switches}
         if has_target and dispatch == "market"
-        else {"learn_profile": False, "make_or_buy": False}
+        else dict.fromkeys(("learn_profile", *switches), False)
     )
     return (
         limits.provider_fields()

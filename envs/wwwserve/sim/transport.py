@@ -99,7 +99,7 @@ def _collect_quotes(world: quotes.Tables, index: int, now: float) -> None:
         peer = request.bidder[slot]
         trip_s = delay_s(world, request.origin, peer) + delay_s(world, peer, request.origin)
         if world.node[peer].online == 1 and trip_s <= timeout_s:
-            request.quote[slot], request.ask[slot] = quotes.bid(world, peer, request, now)
+            request.quote[slot], request.ask[slot], request.undiscounted[slot] = quotes.bid(world, peer, request, now)
             world.reputation[protocol.peer_row(world, request.origin, peer)].uses_formula = 1 - world.quoter[peer].is_learned
             wait_s = max(wait_s, trip_s)
         else:

@@ -51,14 +51,19 @@ async def simulate_tuned_rule(
 ) -> sizing.Samples:
     """Return the policy's gains over the open market's rival, on the episodes of `samples`.
 
-    The rule has the policy's limits. If those only veto, it plays without `as_trained` too, and gets the better result.
+    The rule has the policy's limits. It also plays without `as_trained` and without the check of prices, and gets the best result.
     """
-    [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[OPEN.rival]))["played"]
-    limits = {}
-    if samples.get("env", {}).get("limits", {}).get("as_trained"):
-        plain = replace(experiment, settings=[*experiment.settings, "env.limits.as_trained=false"])
-        [other] = (await sizing.simulate(plain, profiles, episode_s, folder, policies=[OPEN.rival]))["played"]
-        if fmean(other["welfare"]) > fmean(played["welfare"]):
-            played, limits = other, {"is_without_switch": True}
+    given = samples.get("env", {}).get("limits", {})
+    variants: list[tuple[list[str], dict[str, bool]]] = [([], {})]
+    for key, flag in ("as_trained", "is_without_switch"), ("check_prices", "is_without_price_check"):
+        if given.get(key):
+            settings, flags = variants[-1]
+            variants.append(([*settings, f"env.limits.{key}=false"], flags | {flag: True}))
+    results = []
+    for settings, flags in variants:
+        varied = replace(experiment, settings=[*experiment.settings, *settings])
+        [played] = (await sizing.simulate(varied, profiles, episode_s, folder, policies=[OPEN.rival]))["played"]
+        results.append((played, flags))
+    played, limits = max(results, key=lambda result: fmean(result[0]["welfare"]))
     pairs = zip(samples["played"][0]["welfare"], played["welfare"], strict=True)
     return {"name": OPEN.rival, "gains": [policy - rule for policy, rule in pairs]} | limits

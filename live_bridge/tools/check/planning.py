@@ -85,7 +85,9 @@ def reserve_alone_note(alone: Result, design: sizing.Design, baseline: str) -> s
 
 
 def tuned_rule_note(rule: Result) -> str:
-    limits = "With the rule not as trained, which suits it better" if rule.get("is_without_switch") else "Under the same limits"
+    changes = {"is_without_switch": "not as trained", "is_without_price_check": "not checking prices"}
+    changed = " and ".join(text for key, text in changes.items() if rule.get(key))
+    limits = f"With the rule {changed}, which suits it better" if changed else "Under the same limits"
     return (
         f"{limits}, the policy's simulated lead over {rule['name']} is {interval_text(np.array(rule['gains']))} "
         f"per episode, over {len(rule['gains'])} episodes. That rule was tuned in the default scenario (waves: 4 to 12 unequal "

@@ -462,6 +462,7 @@ def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
         if settings.setdefault("capacity.make_or_buy", False) == ADVISED:
             settings["capacity.make_or_buy"] = None
+        settings.setdefault("capacity.check_prices", False)
     if "reserve" in limits and limits["headroom"] == HEADROOM:  # on a node, it would count as the owner's lower bound
         del settings["capacity.headroom"]
     if limits.get("as_trained"):  # what the twin does not have, the node must not take from a card

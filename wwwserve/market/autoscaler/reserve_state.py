@@ -83,4 +83,5 @@ class Reserve(History, Bills):
     formula_inside: int  # 1: the learned reserve applies only after a handover
     handed_over: int  # 1: the default provider decides in place of its policy
     is_outside: int  # 1: a simulated provider hands over after its next decision
+    checks_prices: int  # 1: its target discounts only the fair part of an ask
     disabled: int  # mechanisms that an ablation turns off (benchmarks.reserve)

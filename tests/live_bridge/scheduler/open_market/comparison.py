@@ -25,6 +25,7 @@ COMPARED = ("asks", "bills", "starts", "releases", "observations", "masks")
 TOLERANCE = 2e-6
 """A node rounds asks to micro-credits, and sums over its peers in another order."""
 _RESERVE = {"env.limits.target_attainment": 0.99, "env.limits.reserve": "learned", "env.limits.make_or_buy": True}
+_RESERVE["env.limits.check_prices"] = True
 GAMES = {
     "reserve": (_RESERVE, {}),
     "admission": (
@@ -133,10 +134,10 @@ def _record_simulator(patch, simulated):
 
     @wrap(patch, quotes, "bid")
     def bid(original, world, seller, request, now):
-        cost, ask = original(world, seller, request, now)
+        cost, ask, congestion = original(world, seller, request, now)
         if cost < quotes.NO_QUOTE:
             history["asks"].append((now, request.origin, seller, ask))
-        return cost, ask
+        return cost, ask, congestion
 
     @wrap(patch, transport, "record_sale")
     def record_sale(original, world, request, seller, paid_micro):

@@ -107,12 +107,12 @@ def bind_rates_at_quote(patch):
 
     @wrap(patch, quotes, "bid")
     def bid(original, world, host, request, now):
-        cost, ask = original(world, host, request, now)
+        cost, ask, congestion = original(world, host, request, now)
         if cost < quotes.NO_QUOTE:
             job = payment.job_of(world.terms[0], world.node[host], world.profile[host], request, 0.0)
             sale = world.terms[0], world.node[host], world.quoter[host], job
             rates[host, request.log_row] = payment.rates_of(*sale, max(ask, payment.price_of(*sale, 0.0, 0.0)), 0.0)
-        return cost, ask
+        return cost, ask, congestion
 
     patch.setattr(quotes, "rates_for", lambda _world, host, request, *_: rates[host, request.log_row])
 
