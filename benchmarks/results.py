@@ -150,7 +150,7 @@ def with_learned_quote(text: str, benchmark_name: str | None) -> list[str]:
 
 WRITERS: dict[str, Callable[[], str]] = {
     "open_market": baselines.leaderboard_table,
-    "verdict": quote.verdict,
+    "verdict": served.verdict,
     "gains": paper.gains,
     "live_fleets": live_fleets,
     "scheduling": scheduling,
@@ -161,7 +161,6 @@ WRITERS: dict[str, Callable[[], str]] = {
 TABLES: dict[str, Callable[[Found], str]] = {
     **algorithms.TABLES,
     **quote.TABLES,
-    "quote_served": quote.served_table,
     "quote_nodes": quote_nodes.table,
     "as_trained": served.as_trained_tables,
     "owner_gain": served.owner_table,
@@ -201,14 +200,14 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "dispatch": games.dispatch_table,
     "dispatch_live": games.live_table,
     "heads": games.heads_tables,
-    "served": served.default_table,
+    "leaving": served.leaving_table,
+    **served.MARKUP_TABLES,
     "providers": served.providers_table,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,
     "owners": owners.days_table,
     "make_or_buy": owners.make_or_buy_table,
     "week": owners.week_table,
-    "owners_among_strangers": owners.strangers_table,
     "check": live.check_tables,
     "check_headline": live.headline_table,
     "sizing": live.sizing_table,
@@ -222,13 +221,13 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
-    "served: simulator/served-default": ("^(?!.*(formula none|always on))", ()),
     "providers: simulator/served-providers": ("", ("`ppo_provider_v3`",)),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),
     "fleets: simulator/fleets-drawn": ("ppo_fleet_v2|target_rule`", _FLEET_DETAILS),
     "each_fleet: simulator/fleets-recorded": ("", ("`ppo_fleet`",)),
     "benchmark: strangers": ("", ("`ppo_provider:x-x-4`", "`ppo_provider_v2`")),
+    "benchmark: strangers-served": ("", ("alone",)),  # under a target, it trades
     "q_learners: simulator/collusion": ("^(?!.*GPU)", ()),
     "collusion: simulator/collusion": ("learners", ()),
     "routing: live/routing-vllm": ("", ("SLO attainment", "mean TTFT, s")),
@@ -257,7 +256,6 @@ def fill(page: str) -> str:
             text = excerpt(text, *selection)
         if kind not in {
             *quote.TABLES,
-            "quote_served",
             "quote_nodes",
             "verdict",
             "as_trained",

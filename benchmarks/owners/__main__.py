@@ -1,4 +1,4 @@
-"""Scores providers under the learned reserve, on recorded days, over a week and among strangers. It continues --json."""
+"""Scores providers under the learned reserve, on recorded days and over a week. It continues --json."""
 
 from functools import cache, partial
 from pathlib import Path
@@ -9,10 +9,9 @@ import numpy as np
 from benchmarks.measure import command_line
 from benchmarks.owners import report
 from benchmarks.study import DAYS, FIRST_SEED, LIGHT_DAYS, RESERVE, ResultFile, simulation_of
-from wwwserve.agents.evaluation.episodes import LineupResult, make_batch, play_episodes, play_lineup
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, play_lineup
 from wwwserve.agents.policies.policy import load
-from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.market.action import LEVELS
+from wwwserve.envs.config_files import scenario, terms
 from wwwserve.market.market_config import MICRO
 
 GOUGER = "constant:4-1-4-4"
@@ -22,27 +21,17 @@ POLICIES = {
     **{name: name for name in ("ppo_provider_v3", "ppo_provider_v2", "ppo_provider")},
     **{name: f"benchmarks.owners.rules:{name}" for name in ("MakeOrBuy", "MarkupThreshold")},
 }
-_NEIGHBOURS = (pattern.format(level) for pattern in ("{}-1-4-4", "4-{}-4-4", "4-1-{}-4", "4-1-4-{}") for level in range(LEVELS))
-CONSTANTS = tuple(dict.fromkeys(f"constant:{levels}" for levels in (*_NEIGHBOURS, "4-1-2-3")))
-"""The best constant among strangers without limits, those that differ from it in one level, and the best for the mix."""
-_RULES = "undercutter", "cartel", "free_rider", "always_on", "retaliator"
-POPULATIONS = {**{name: (name,) for name in _RULES}, "mix": _RULES}
 _DAY_S, _SHARE_S = 86_400, 28_800
 _LINE_DOLLARS = 125
 """Worth of a node's initial credit."""
-
-
-def _play(simulation: Simulation, first: str, others: tuple[str, ...], episodes: int) -> LineupResult:
-    names = {0: first} | {seat: others[seat % len(others)] for seat in range(1, simulation.env.population)}
-    seats = {seat: load(name, seed=FIRST_SEED + 1) for seat, name in names.items() if name != others[0]}
-    return play_lineup(simulation, load(others[0], seed=FIRST_SEED), seats, FIRST_SEED, range(episodes))
 
 
 @cache
 def _play_day(market: Path, first: str, others: str) -> dict[str, Any]:
     """Rewards are over the cost of the owner's GPU always on. Credit does not run out."""
     simulation = simulation_of(scenario(str(market)), {RESERVE: "learned", "market.initial_credit": 100_000_000})
-    played = _play(simulation, first, (others,), 1)
+    seats = {} if first == others else {0: load(first, seed=FIRST_SEED + 1)}
+    played = play_lineup(simulation, load(others, seed=FIRST_SEED), seats, FIRST_SEED, 1)
     score = played.score(pooled=True)
     return {"rewards": played.unshaped_rewards[0] / played.rent[0], "attainment": score.attainment, "gpu_cost": score.gpu_cost}
 
@@ -82,30 +71,17 @@ def over_days(market: Path, policy: str, days: int) -> dict[str, list[Any]]:
     return {"attainment": (attained / (attained + missed)).round(5).tolist(), "credit": dollars.round(1).tolist()}
 
 
-def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
-    """Return the first provider's reward in each episode of the default scenario."""
-    simulation = simulation_of(scenario("waves"), {RESERVE: "learned"})
-    return list(_play(simulation, policy, others, episodes).unshaped_rewards[:, 0].round(1))
-
-
 def main() -> None:
-    args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 24").parse_args()
+    args = command_line("owners", __doc__, "one day").parse_args()
     file = ResultFile(args.json)
-    days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 24)
-    for name in (*POLICIES, *CONSTANTS):
-        policy = POLICIES.get(name, name)
+    for name, policy in POLICIES.items():
         inputs = policy, terms("open"), {"reserve": "learned"}, "benchmarks.owners.__main__:main"
-        for market in days if name in POLICIES else ():
+        for market in LIGHT_DAYS[: 1 if args.quick else None]:
             file.update(("days", name, market.stem), [*inputs, scenario(str(market))], partial(on_day, market, policy))
         if name == report.SHIPPED:
             length = 1 if args.quick else 7
             file.update(("week", name), [*inputs, scenario(str(DAYS[9])), length], partial(over_days, DAYS[9], policy, length))
-        for title, others in POPULATIONS.items():
-            file.update(
-                ("strangers", name, title), [*inputs, scenario("waves"), episodes], partial(among, others, policy, episodes)
-            )
-    results = file.current
-    print(report.days_table(results), report.week_table(results), report.strangers_table(results), sep="\n\n")
+    print(report.days_table(file.current), report.week_table(file.current), sep="\n\n")
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ from typing import Any
 import numpy as np
 
 from wwwserve.agents.benchmark.reports import markdown
-from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 
 SHIPPED = "ppo_provider_v4"
 
@@ -44,20 +43,3 @@ def week_table(results: Mapping[str, Any]) -> str:
         rows.append([f"`{name}`: credit, $", *(f"{min(day):.0f} to {max(day):.0f}" for day in week["credit"])])
         rows.append(["attainment", *(f"{day:.1%}" for day in week["attainment"])])
     return markdown(["day", *map(str, range(1, len(rows[0])))], rows)
-
-
-def strangers_table(results: Mapping[str, Any]) -> str:
-    """Average each episode over the populations, and show only the best constant."""
-    rewards = {name: np.mean([*populations.values()], axis=0) for name, populations in results["strangers"].items()}
-    constant = max(rewards.keys() - results["days"].keys(), key=lambda name: rewards[name].mean())
-    trained = [name for name in results["days"] if name == SHIPPED or name.startswith("seed_")]
-    rows = [
-        [
-            _label(name),
-            f"{rewards[name].mean():.0f}",
-            *(cell(estimate(rewards[one] - rewards[name], mean), "+.0f") for one in trained),
-        ]
-        for name in (*results["days"], constant)
-        if name not in trained
-    ]
-    return markdown(["among strangers", "reward", *(f"lead of {_label(name)}" for name in trained)], rows)

@@ -6,15 +6,12 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, format_means, lead
-from benchmarks.published import Found, kept
-from benchmarks.served.report import AS_TRAINED, TUNED_FOR_SEAT, lead_over_rival, owner_gain
+from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE
 from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
 
 ROUTER = "ppo_router"
-TRAINED = "python train.py"
-CONSTANT = "constant:4-1-0-1"
 OTHER_RULES = {
     NODE_RULE: f"the rival, `{NODE_RULE}`",
     "always_on": "shared GPUs, always on",
@@ -52,16 +49,6 @@ def headline(results: Found) -> str:
     return markdown(["policy", "quote", "attainment", "GPU cost", "welfare", "lead over the rival"], rows)
 
 
-def verdict() -> str:
-    """Write the README's table: what plays in the owner's seat, and for the learned policies also in all seats."""
-    results = kept("simulator/as-trained")
-    labels = {TRAINED: "**PPO** (`make train`, three seeds)", ROUTER: f"the shipped `{ROUTER}`, trained much longer"}
-    rows = [[label, owner_gain(results, name), lead_over_rival(results, name, AS_TRAINED)] for name, label in labels.items()]
-    rows.append(["the rival, tuned for that one owner", owner_gain(results, TUNED_FOR_SEAT), ""])
-    rows.append(["the best constant action", owner_gain(results, results["controls"]["constant"]), ""])
-    return markdown(["policy", "an owner's gain", "lead in welfare"], rows)
-
-
 def student_interval(values: Array, form: str) -> str:
     if len(values) == 1:
         return format(values[0], f"+z{form}")
@@ -80,28 +67,6 @@ def gains(results: Found) -> str:
     table = markdown(["policy", "welfare", "added by its quote", "lead over the central rule with a learned quote"], rows)
     by_seed = " / ".join(f"{welfare:,.0f}" for welfare in metrics_of(results, "ppo", "learned")["welfare"].mean(axis=1))
     return f"{table}\n\nThe welfare of `python train.py` by seed is {by_seed}."
-
-
-def _served_scores(results: Found) -> dict[tuple[str, bool, str], Metrics]:
-    return {
-        (row["policy"], row["has_learned_quote"], row["reserve"]): {key: np.array([one]) for key, one in row["scores"].items()}
-        for row in results["rows"]
-    }
-
-
-def served_table(results: Found) -> str:
-    """Take the results of `python -m benchmarks.quote.served`."""
-    scores = _served_scores(results)
-    rule = scores[NODE_RULE, False, "fallback"]
-    rows = []
-    for (policy, has_learned_quote, reserve), own in scores.items():
-        plain = scores.get((policy, False, reserve)) if has_learned_quote else None
-        labels = f"`{policy}`", "learned quote" if has_learned_quote else "formula", f"`reserve={reserve}`" if reserve else "none"
-        leads = _lead(own, rule) if reserve and own is not rule else "", _lead(own, plain) if plain else ""
-        rows.append([*labels, *format_means(own), *leads])
-    return markdown(
-        ["policy", "quote", "limits", "attainment", "GPU cost", "welfare", "lead over the rule", "added by the quote"], rows
-    )
 
 
 def harm(results: Found) -> str:

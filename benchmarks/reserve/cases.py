@@ -63,6 +63,7 @@ _LATE_STEP = {
 }
 CASES = {
     "days": Case(DAYS, (*_WITH_TARGET, *SHIPPED), {"env.limits.make_or_buy": True}),
+    "default nodes": Case(DAYS, ("default",), {"env.limits.make_or_buy": True, "env.limits.check_prices": True}),
     "five days": Case(LIGHT_DAYS, _ALL),
     "steep hours": Case(HOURS, (*_ALL, *SHIPPED), episodes=8),
     "slow engines": Case(DAYS, ("learned",), _SLOW),

@@ -66,7 +66,7 @@ def savings(results: Results) -> str:
 
 
 def default_saving(results: Results) -> str:
-    attainment, cost, _ = _against(results["days"], "default", _BASELINE)
+    attainment, cost, _ = _against(results["default nodes"], "default", _BASELINE)
     return (
         f"Default nodes, with `ppo_provider_v4` and the learned reserve, save {_with_interval(-cost, '.0%')} of the GPU cost of "
         f"always on. In the worst of these markets, they lose {-attainment.min():.1f} points of attainment."

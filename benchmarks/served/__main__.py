@@ -9,14 +9,14 @@ from typing import Any
 
 from benchmarks.measure import command_line
 from benchmarks.served import report
-from benchmarks.study import HERE, TARGET, ResultFile, simulation_of
+from benchmarks.study import HERE, ResultFile, simulation_of
 from wwwserve import RunConfig, Simulation, configure, load, scenario, terms, train
 from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.served import Deployment, control, play_served, shipped_provider
 from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
 from wwwserve.conf import read_yaml
 from wwwserve.market.quote_function import QuoteFunction
-from wwwserve.reserve_model import FALLBACK, LEARNED
+from wwwserve.reserve_model import FALLBACK
 
 MARKETS = sorted(HERE.glob("served/markets/*.yaml"))
 SEED = 4_000_000
@@ -27,7 +27,6 @@ PROVIDERS = [
     Deployment("ppo_provider_v3", "ppo_provider_v3"),
     CONTROL,
 ]
-RULES = "tuned_autoscaler", "hpa", "always_on", "local_only", "paper", "random"
 STRESSED = "reasoning-8-process"
 STRESSES: dict[str, dict[str, Any]] = {
     "none": {},
@@ -48,12 +47,6 @@ def play(simulation: Simulation, deployments: Sequence[Deployment], episodes: in
         }
         for result in results
     }
-
-
-def default_training(run: RunConfig) -> dict[str, Any]:
-    policy = str(train(run).policy)
-    deployments = [Deployment(reserve or "as trained", policy, reserve) for reserve in ("", FALLBACK, LEARNED)]
-    return play(run, deployments, 128)
 
 
 def fine_tuning(run: RunConfig) -> dict[str, Any]:
@@ -87,14 +80,7 @@ def main() -> None:
     args = parser.parse_args()
     file, limit = ResultFile(args.json), 1 if args.quick else None
     code = fingerprint("benchmarks.served.__main__:main", PROVIDERS, sources=TRAINING_SOURCES)
-    if args.study == "default":
-        simulation = simulation_of(scenario("waves"), {TARGET: None})
-        others = [*(Deployment(name, name, "") for name in RULES), SHIPPED, CONTROL]
-        file.update(("others",), [code, simulation.env], partial(play, simulation, others, 128))
-        for seed in range(3)[:limit]:
-            run = configure(RunConfig, [f"seed={seed}", "quote_search.share=0", "tracking=none", "curve_seeds=0", "eval_seeds=2"])
-            file.update(("seeds", str(seed)), [code, run], partial(default_training, run))
-    elif args.study == "providers":
+    if args.study == "providers":
         for market in MARKETS[:limit]:
             simulation = simulation_of(scenario(str(market)), {"market.initial_credit": 100_000_000})
             file.update(("markets", market.stem), [code, simulation.env], partial(play, simulation, PROVIDERS, 4))

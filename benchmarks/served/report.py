@@ -1,42 +1,19 @@
-"""Tables of the results of `python -m benchmarks.served`."""
+"""Tables of the results of `python -m benchmarks.served` and its other studies."""
 
 import numpy as np
 
-from benchmarks.baselines.report import FORMATS, format_means, lead
-from benchmarks.published import Found
+from benchmarks.baselines.report import format_means, lead
+from benchmarks.published import Found, kept
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.served import standard_error
-from wwwserve.agents.evaluation.statistics import Array, cell
+from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
 from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.games import OPEN
+from wwwserve.reserve_model import LEARNED
 
-CONTROL = "constant"
+CONTROL, TRAINED, ROUTER, FORMULA = "constant", "python train.py", "ppo_router", "+formula"
 AS_TRAINED, WAVES, SLOW, SEAT = "as trained", "waves", "slow", "seat"
-TUNED_FOR_SEAT = f"{OPEN.rival}, tuned for the seat"
-WITHOUT_LIMIT = ", no make-or-buy"
-_HEADLINE = {
-    "as trained": ("PPO with the formula", "none"),
-    "fallback": ("PPO with the formula", "fallback"),
-    "learned": ("PPO with the formula", "learned"),
-    OPEN_POLICY: ("shipped provider", "learned"),
-    CONTROL: ("constant that releases whenever it may", "learned"),
-    "always_on": ("shared GPUs, always on", "none"),
-    "local_only": ("no sharing", "none"),
-}
-
-
-def _episodes(results: Found, name: str, metric: str) -> Array:
-    """Return (training runs, episodes)."""
-    return np.array([played[name][metric] for played in (results["others"], *results["seeds"].values()) if name in played])
-
-
-def default_table(results: Found) -> str:
-    scores = {name: {key: _episodes(results, name, key) for key in FORMATS} for name in _HEADLINE}
-    rows = [
-        [*label, *format_means(scores[name]), "" if name == CONTROL else cell(lead(scores, name, CONTROL), "+,.0f")]
-        for name, label in _HEADLINE.items()
-    ]
-    return markdown(["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"], rows)
+RIVALS, DEFAULT_NODES = "rivals", "default nodes"
 
 
 def providers_table(results: Found) -> str:
@@ -57,56 +34,129 @@ def scores_of(results: Found, market: str, policy: str, limits: str) -> dict[str
     return {key: np.array([run[key] for run in runs]) for key in runs[0]}
 
 
-def _best_rival(results: Found) -> dict[str, Array]:
-    """The rival has the limits that a training run chooses for it."""
-    return scores_of(results, WAVES, OPEN.rival, results["rival"])
+def _difference(values: Array, reference: Array) -> str:
+    return cell(lead({"own": {"welfare": values}, "other": {"welfare": reference}}, "own", "other"), "+z,.0f")
+
+
+def _rows_in(results: Found, market: str) -> dict[tuple[str, str], dict[str, Array]]:
+    keys = ((row["policy"], row["limits"]) for row in results["rows"] if row["market"] == market)
+    return {key: scores_of(results, market, *key) for key in keys}
 
 
 def lead_over_rival(results: Found, policy: str, limits: str) -> str:
-    scores = {"own": scores_of(results, WAVES, policy, limits), "rival": _best_rival(results)}
-    return cell(lead(scores, "own", "rival"), "+z,.0f")
+    """The rival has the limits that a training run chooses for it."""
+    own, rival = (scores_of(results, WAVES, *key)["welfare"] for key in ((policy, limits), (OPEN.rival, results["rival"])))
+    return _difference(own, rival)
 
 
-def owner_gain(results: Found, policy: str) -> str:
-    sides = {"own": scores_of(results, SEAT, policy, AS_TRAINED), "rival": _best_rival(results)}
-    return cell(lead({name: {"welfare": one["own_reward"]} for name, one in sides.items()}, "own", "rival"), "+z,.0f")
+def owner_gain(results: Found, policy: str, limits: str) -> str:
+    scores = scores_of(results, SEAT, policy, limits)
+    return _difference(scores["own_reward"], scores["reference"])
 
 
 def owner_table(results: Found) -> str:
     rows = []
-    for policy in dict.fromkeys(row["policy"] for row in results["rows"] if row["market"] == SEAT):
-        name, comma, rest = policy.partition(",")
-        rewards = scores_of(results, SEAT, policy, AS_TRAINED)["own_reward"].mean(axis=1)
-        rows.append([f"`{name}`{comma}{rest}", " / ".join(f"{one:,.0f}" for one in rewards), owner_gain(results, policy)])
-    rows.append([f"the rival, `{OPEN.rival}`", f"{_best_rival(results)['own_reward'].mean():,.0f}", ""])
-    return markdown(["in one seat among rivals", "own reward, by training seed", "the owner's gain"], rows)
+    for (policy, limits), scores in _rows_in(results, SEAT).items():
+        rewards = (" / ".join(f"{one:,.0f}" for one in scores[key].mean(axis=1)) for key in ("own_reward", "reference"))
+        rows.append([f"`{policy}`", limits, *rewards, owner_gain(results, policy, limits)])
+    return markdown(["in one seat among rivals", "limits of all", "own reward, by seed", "the rival's", "the owner's gain"], rows)
+
+
+def gain_by_leaving(results: Found, market: str, search: str) -> str:
+    """Take the results of `python -m benchmarks.served.seat`."""
+    row = results["markets"][market]
+    return _difference(np.array([row[search]["own_reward"]]), np.array([row["reference"]]))
+
+
+def leaving_table(results: Found) -> str:
+    labels = {RIVALS: "the rival", TRAINED: "`make train`", DEFAULT_NODES: "default nodes"}
+    rows = []
+    for market, row in results["markets"].items():
+        constant, rule, ppo = (gain_by_leaving(results, market, search) for search in ("constant", "rule", "ppo"))
+        levels = row["constant"]["chosen"].removeprefix("constant:")
+        rows.append([labels[market], f"{np.mean(row['reference']):,.0f}", f"{constant} `{levels}`", rule, ppo])
+    return markdown(
+        ["all others", "staying earns", "best constant", "the rival, tuned for the seat", "PPO, trained in the seat"], rows
+    )
+
+
+def verdict() -> str:
+    """Write the README's table: what plays in the owner's seat, and for the learned policies also in all seats."""
+    results, leaving = kept("simulator/as-trained"), kept("simulator/leaving")
+    labels = {
+        (TRAINED, AS_TRAINED): "**PPO** (`make train`, three seeds)",
+        (ROUTER, AS_TRAINED): f"the shipped `{ROUTER}`, trained much longer",
+        (OPEN_POLICY, LEARNED): f"the default provider, `{OPEN_POLICY}`",
+    }
+    rows = [[label, owner_gain(results, *key), lead_over_rival(results, *key)] for key, label in labels.items()]
+    for search, label in ("rule", "the rival, tuned for that one owner"), ("constant", "the best constant action"):
+        rows.append([label, gain_by_leaving(leaving, RIVALS, search), ""])
+    return markdown(["policy", "an owner's gain", "lead in welfare"], rows)
+
+
+def _with_margin(values: Array, form: str) -> str:
+    return f"{values.mean():+z{form}} ±{margin_of_error(values):{form}}"
+
+
+def markups_table(results: Found) -> str:
+    """This and the next two take the results of `python -m benchmarks.served.markups`."""
+    live = {key: np.array([row[key] for row in results["schedulers"]]) for key in results["schedulers"][0]}
+    rows = []
+    for markup in list(results["waves"]["checked"])[1:]:
+        gains, points = ["", ""], ["", ""]
+        for column, played in enumerate(results["waves"].values()):
+            if own := played.get(markup):
+                usual = played["reference"]
+                gains[column] = _with_margin(np.subtract(own["own_reward"], usual["own_reward"]) / np.mean(own["own_rent"]), ".2f")
+                points[column] = _with_margin(100.0 * np.subtract(own["attainment"], usual["attainment"]), ".2f")
+        on_schedulers = _with_margin((live[markup] - live["reference"]) / live["rent"].mean(), ".2f") if markup in live else ""
+        rows.append([markup, gains[0], on_schedulers, gains[1], *points])
+    return markdown(["fixed markup", "gain", "on schedulers", "without the check", "market's points", "without the check"], rows)
+
+
+def price_check_table(results: Found) -> str:
+    rows = []
+    for group, markets in results["markets"].items():
+        welfare, points = [], {}
+        for name, played in markets.items():
+            own, former = played["checked"], played["former"]
+            welfare.append((sum(own["welfare"]) - sum(former["welfare"])) / sum(own["rent"]))
+            points[name] = 100.0 * (np.mean(own["attainment"]) - np.mean(former["attainment"]))
+        worst = min(points, key=points.__getitem__)
+        rows.append([group, _with_margin(np.array(welfare), ".3f"), f"{points[worst]:+z.2f}", worst])
+    return markdown(["markets", "welfare, over the rent", "points in the worst market", "which is"], rows)
+
+
+def protection_table(results: Found) -> str:
+    (first, reference), *others = results["expensive"].items()
+    rows = [[name, _with_margin(np.subtract(rewards, reference), ".2f")] for name, rewards in others]
+    return markdown(["an owner's protection", f"gain over {first}"], rows)
 
 
 def as_trained_tables(results: Found) -> str:
-    def rows_in(market: str) -> dict[tuple[str, str], dict[str, Array]]:
-        keys = ((row["policy"], row["limits"]) for row in results["rows"] if row["market"] == market)
-        return {key: scores_of(results, market, *key) for key in keys}
-
     def handed_over(scores: dict[str, Array]) -> str:
         return f"{scores['handed_over'].mean():.1%}"
 
-    inside = [
-        [f"`{policy}`", limits, *format_means(own), lead_over_rival(results, policy, limits), handed_over(own)]
-        for (policy, limits), own in rows_in(WAVES).items()
-    ]
+    inside, in_waves = [], _rows_in(results, WAVES)
+    for (policy, limits), own in in_waves.items():
+        plain = in_waves.get((policy + FORMULA, limits))
+        by_quote = _difference(own["welfare"], plain["welfare"]) if plain else ""
+        inside.append([f"`{policy}`", limits, *format_means(own), lead_over_rival(results, policy, limits), by_quote])
     outside, gains = [], []
     for market in dict.fromkeys(row["market"] for row in results["rows"] if row["market"] not in {WAVES, SLOW, SEAT}):
-        own, constant = rows_in(market).values()
+        own, constant = _rows_in(results, market).values()
         gains.append((own["welfare"] - constant["welfare"]) / constant["rent"])
         gain = f"{gains[-1].mean():+.3f} ±{standard_error(gains[-1].mean(axis=0)):.3f}"
         outside.append([market, f"{own['attainment'].mean():.2%}", format_means(own)[1], gain, handed_over(own)])
     outside.append(["mean", "", "", f"{np.mean(gains):+.3f}", ""])
-    as_trained, fallback = (f"{own['attainment'].mean():.1%}" for own in rows_in(SLOW).values())
+    as_trained, fallback = (f"{own['attainment'].mean():.1%}" for own in _rows_in(results, SLOW).values())
     slow = f"{as_trained} as trained, and {fallback} under `fallback`"
-    by_seed = " / ".join(f"{one:,.0f}" for one in next(iter(rows_in(WAVES).values()))["welfare"].mean(axis=1))
+    by_seed = " / ".join(f"{one:,.0f}" for one in in_waves[TRAINED, AS_TRAINED]["welfare"].mean(axis=1))
     return "\n\n".join(
         [
-            markdown(["in `waves`", "limits", "attainment", "GPU cost", "welfare", "lead over the rival", "handed over"], inside),
+            markdown(
+                ["in `waves`", "limits", "attainment", "GPU cost", "welfare", "lead over the rival", "added by its quote"], inside
+            ),
             f"The welfare of the first row by seed is {by_seed}. On engines that are 30% slower, it attains {slow}.",
             markdown(["on recorded demand", "attainment", "GPU cost", "gain over the constant", "handed over"], outside),
         ]
@@ -146,4 +196,5 @@ def stress_table(results: Found) -> str:
     return markdown(["stress: attainment, GPU cost", *cases["none"]], rows)
 
 
-TABLES = {"default": default_table, "providers": providers_table, "finetune": finetune_table}
+MARKUP_TABLES = {"markups": markups_table, "price_check": price_check_table, "protection": protection_table}
+TABLES = {"providers": providers_table, "finetune": finetune_table}

@@ -122,7 +122,8 @@ class Provider(Node):
 class VirtualMarket(Network):
     """The providers of an episode without duels. Messages take as long as in the simulator, or no time."""
 
-    def __init__(self, episode: Episode, policy: str, *, has_delays: bool = True, is_exact: bool = False) -> None:
+    def __init__(self, episode: Episode, policy: str, *, first: str = "", has_delays: bool = True, is_exact: bool = False) -> None:
+        """The first provider plays `first`, if that is given."""
         terms, count = validate(MarketConfig, episode.terms, "the episode"), len(episode.places)
         accounts = allocate_records(ledger.ACCOUNT, count)
         for account in accounts:
@@ -131,7 +132,8 @@ class VirtualMarket(Network):
         super().__init__(terms, accounts, delay_s, is_exact=is_exact)
         self._episode = episode
         with tempfile.TemporaryDirectory() as folder:
-            self._providers = [Provider(self, episode, settings_of(index, episode, policy, Path(folder))) for index in range(count)]
+            policies = enumerate([first or policy, *[policy] * (count - 1)])
+            self._providers = [Provider(self, episode, settings_of(index, episode, one, Path(folder))) for index, one in policies]
         for node in self.nodes:
             node.tell(on.GossipRound())
         for node in 2 * self.nodes[1:]:

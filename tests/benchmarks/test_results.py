@@ -24,7 +24,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
-BENCHMARKS = ("open", "elastic", "trust", "strangers", "ceiling")
+BENCHMARKS = ("open", "elastic", "trust", "strangers", "strangers-served", "ceiling")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
 COMMIT = re.compile(r'\bcommit"?: "?([0-9a-f]{40})')

@@ -78,14 +78,19 @@ def validation_episodes(run: RunSettings) -> int:
     return max(run.eval_seeds // 2, 2)
 
 
-def rival_with_best_limits(run: RunSettings) -> Deployment:
-    """Choose by welfare on validation episodes, among the limits that a trained policy may get. The better half plays more."""
+def limits_for_rival(run: RunSettings) -> list[Deployment]:
+    """List the limits that a trained policy may get, with and without the check of prices. As trained, that has no effect."""
     make_or_buy = (True, False) if leaves_make_or_buy_open(run) else (run.env.limits.make_or_buy is True,)
-    given = run.env.limits.check_prices
-    limits = product((True, False), make_or_buy, (True, False) if given is None else (given,))
-    candidates = [Deployment(OPEN.rival, OPEN.rival, FALLBACK, *one) for one in limits]
-    # a rule that is served as trained counts every price in full
-    welfare = {one: 0.0 for one in candidates if not (one.as_trained and one.check_prices is False and given is None)}
+    checks = run.env.limits.check_prices is not False
+    games = [(True, checks), (False, checks), *([(False, False)] if run.env.limits.check_prices is None else [])]
+    return [
+        Deployment(OPEN.rival, OPEN.rival, FALLBACK, is_on, limit, check) for (is_on, check), limit in product(games, make_or_buy)
+    ]
+
+
+def rival_with_best_limits(run: RunSettings) -> Deployment:
+    """Choose by welfare on validation episodes. The better half plays three times as many again."""
+    welfare = dict.fromkeys(limits_for_rival(run), 0.0)
     for draw, factor in enumerate((1, 3)):
         for one in welfare:
             welfare[one] += play_served(run, one, factor * validation_episodes(run), VALIDATION_SEED + draw).rewards.sum()

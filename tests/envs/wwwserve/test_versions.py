@@ -344,13 +344,15 @@ def test_episodes_with_a_nodes_forecasts_are_as_in_0_13_0(file, overrides, seed,
 
 
 AS_TRAINED = {"env.limits.as_trained": True}
+WITHOUT_PRICE_CHECK = AS_TRAINED | {"env.limits.check_prices": False}
+"""After a handover, the check of prices corrects these episodes."""
 OWN_LIMITS = AS_TRAINED | {"env.limits.target_attainment": 0.95, "env.limits.reserve": "formula", "env.limits.headroom": 1.4}
 DIGESTS_OF_0_14_0 = [
     ("waves.yaml", "terms.yaml", AS_TRAINED, 0, "ppo_router", "8425f51a16248d3b", [4117.33, 2079.68, 26446.28]),
     ("shop.yaml", "terms.yaml", AS_TRAINED, 1, "ppo_router", "37152f0ade481907", [2673.01, 1316.11, 5839.18]),
     ("shop.yaml", "terms.yaml", OWN_LIMITS, 2, "ppo_router+formula", "6311684bd56f117b", [2046.65, 1011.56, 6259.99]),
     ("kept/card.yaml", "node/trained_terms.yaml", {}, 3, "./kept", "8821d386fa2b86b9", [1863.14, 941.73, 6725.58]),
-    ("steady.yaml", "node/trained_terms.yaml", AS_TRAINED, 4, "./kept", "120a0396d48114fb", [3083.63, 1556.91, 7006.68]),
+    ("steady.yaml", "node/trained_terms.yaml", WITHOUT_PRICE_CHECK, 4, "./kept", "120a0396d48114fb", [3083.63, 1556.91, 7006.68]),
     ("small.yaml", "terms.yaml", {}, 5, "./kept", "8b024bdb4f2afa9b", [-73.94, -29.05, 284.92]),
     ("former.yaml", "terms.yaml", {}, 6, "./kept", "2bdabf5a0edbc052", [-65.55, -23.47, 274.29]),
 ]
@@ -389,9 +391,9 @@ DIGESTS_OF_0_15_0 = [
     ("town.yaml", {}, 1, "./logits", {}, "4ba4e69587924122", [1109.98, 469.74, 5715.35]),
     ("town.yaml", {}, 2, "./values", {}, "164da93229fd36cb", [2099.08, 1037.73, 7170.72]),
     ("town.yaml", {}, 3, "./heads", {}, "4b2db41f89c8c632", [1610.73, 813.67, 7448.43]),
-    ("town.yaml", AS_TRAINED, 3, "./lifted", EXPENSIVE_PEERS, "aaf558a73fd99e96", [2079.83, 1093.13, 7258.71]),
+    ("town.yaml", WITHOUT_PRICE_CHECK, 3, "./lifted", EXPENSIVE_PEERS, "aaf558a73fd99e96", [2079.83, 1093.13, 7258.71]),
     ("town.yaml", AS_TRAINED, 3, "./sweep/0_/limited", EXPENSIVE_PEERS, "bf3cdbda4cc3f3d9", [1700.96, 849.96, 7205.87]),
-    ("steady.yaml", AS_TRAINED, 6, "./lifted", EXPENSIVE_PEERS, "af8c2c6303c9c592", [2599.24, 1298.06, 7138.36]),
+    ("steady.yaml", WITHOUT_PRICE_CHECK, 6, "./lifted", EXPENSIVE_PEERS, "af8c2c6303c9c592", [2599.24, 1298.06, 7138.36]),
     ("town.yaml", ADVISED_MAKE_OR_BUY, 4, "./lifted", EXPENSIVE_PEERS, "12d14242277fa11b", [2688.09, 1494.69, 7434.71]),
     ("shop.yaml", {}, 5, "./dqn:x-x-x-2", {}, "70ef9e3196136886", [978.06, 504.4, 5729.63]),
     ("former.yaml", {}, 5, "./dqn:x-x-x-2", {}, "c056e54954e13d39", [1278.09, 647.48, 5729.7]),
