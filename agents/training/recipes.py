@@ -57,6 +57,7 @@ _LIFTED_LIMITS = (
     "learn_profile",
     "reserve",
     "make_or_buy",
+    "check_prices",
 )
 
 

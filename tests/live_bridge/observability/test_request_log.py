@@ -10,6 +10,7 @@ import pytest
 
 from live_bridge.config import load_terms
 from live_bridge.deployment.setup import node_settings
+from live_bridge.engine.limits import limits_for
 from live_bridge.execution.assignment import Local, Peer
 from live_bridge.execution.record import MAX_ID_BYTES, MAX_STEPS
 from live_bridge.http.types import Request, header_of
@@ -115,6 +116,17 @@ def test_a_limit_has_decided_only_if_the_refused_peer_would_have_won(cost, reaso
     node = Node(policy=ALWAYS).arrive(replies={"ann": "above_max_price"})
     node.runner.recorder.peer_answered(node.job.id, "ann", "quoted", cost, "no number", 1.0)
     assert node.quotes({"ben": 9.0}).says("reason") == (reason,)
+
+
+@pytest.mark.parametrize(
+    ("asks", "executor", "decided"), [({"ann": 1.0, "ben": 0.0}, "ben", True), ({"ann": 0.0, "ben": 1.0}, "ann", False)]
+)
+def test_a_record_says_whether_a_price_decided_and_how_much_was_overcharged(asks, executor, decided):
+    node = Node(limits_for(node_settings(None, {"market": "open"})), policy=ALWAYS).arrive()
+    node.quotes({"ann": 0.0, "ben": 1e-6}, [asks.get(peer, 0.0) for peer in node.commands[-1].peers]).answer("accepted")
+    assert node.says("executor", "price_decided") == (executor, decided)
+    assert ("without prices, ann would" in node.says("explanation")[0]) == decided
+    assert [one["node"] for one in node.says("candidates")[0] if one["overcharge"]] == [max(asks, key=asks.get)]
 
 
 async def test_doctor_names_the_peers_that_force_the_formula():

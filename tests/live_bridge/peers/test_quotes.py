@@ -211,8 +211,23 @@ async def test_only_a_timely_valid_quote_is_used_and_all_are_counted(answer, res
         return (200, answer) if answer is not None else await asyncio.Future()
 
     node = context(runner=runner_of(scheduler(terms=TERMS)))
-    assert await quotes.QuoteExchange(node, SimpleNamespace(call=call), Mock(), Mock(), [])._ask(Mock(), "ann", 0.0) == cost
+    assert await quotes.QuoteExchange(node, SimpleNamespace(call=call), Mock(), Mock(), [])._ask(Mock(), "ann", 0.0, {}) == cost
     node.metrics.quote.assert_called_once_with(result)
+
+
+@pytest.mark.parametrize(("stated", "noted"), [(0.25, {"ann": 0.25}), *((bad, {}) for bad in (None, -1, float("nan"), "1", True))])
+async def test_a_buyer_that_checks_prices_asks_for_the_congestion_and_ignores_an_invalid_one(stated, noted):
+    runner, call = (
+        runner_of(scheduler(terms=load_terms("open"))),
+        AsyncMock(return_value=(200, {"cost": 0.5, "congestion": stated})),
+    )
+    runner.dispatch(replace(runner.scheduler.autoscaler.limits, checks_prices=True))
+    exchange, congestion = (
+        quotes.QuoteExchange(context(runner=runner), Mock(call=call), Mock(describe=lambda *_: {}), Mock(), []),
+        {},
+    )
+    assert await exchange._ask(Mock(), "ann", 0.0, congestion) == 0.5
+    assert (call.call_args.args[2], congestion) == ({"wants_congestion": True}, noted)
 
 
 async def test_requests_for_quotes_are_limited_per_peer_and_strangers_get_none(monkeypatch):
@@ -261,7 +276,7 @@ async def test_a_buyer_wants_learned_quotes_only_while_all_its_bidders_have_one(
     exchange = quotes.QuoteExchange(context(runner=runner), Mock(call=AsyncMock(return_value=(200, answer))), Mock(), Mock(), [])
     for name, is_learned in ("a", False), ("b", True):
         answer["has_learned_quote"] = is_learned
-        await exchange._ask(Mock(), "ann", 0.0)
+        await exchange._ask(Mock(), "ann", 0.0, {})
         assert "ann" in node.handle(on.RequestArrived(name, PATIENT, 100, 500), 0.0)[0].peers
         assert runner.view.wants_learned_quote(name) == is_learned
 

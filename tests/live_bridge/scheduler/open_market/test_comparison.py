@@ -26,7 +26,7 @@ STEPS = 45
 @pytest.mark.parametrize(
     ("game", "seed", "steps", "covered"),
     [
-        ("admission", 1, 12, (*COMPARED, "deferred")),
+        ("admission", 0, 12, (*COMPARED, "deferred")),
         pytest.param("unreleasable", 2, 4, ("bills",), marks=pytest.mark.long),
         pytest.param("no target", 3, 8, ("bills", "releases"), marks=pytest.mark.long),
     ],
@@ -52,7 +52,7 @@ def test_nodes_match_the_simulator(seed, game):
 
 @pytest.mark.long
 def test_nodes_match_the_simulator_among_expensive_peers():
-    assert compare("reserve", 0, STEPS, has_expensive_peers=True)["forced to run"]
+    assert compare("reserve", 1, STEPS, has_expensive_peers=True)["forced to run"]
 
 
 @pytest.mark.long
