@@ -16,6 +16,7 @@ from wwwserve.agents.policies.registry import CLASS, POLICY_FILE, folder_of, mem
 from wwwserve.conf import YAML
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.config_files import Simulation, profiles, scenario
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.rule_cache import imported_names
 from wwwserve.served_limits import ADVISED
 
@@ -57,7 +58,6 @@ UNUSED: dict[str, tuple[object, ...]] = {
     "as_trained": (False,),
     "reserve": ("formula",),
     "make_or_buy": (None,),
-    "check_prices": (None,),
     "size_estimator": (None,),
     "sends_max_tokens": (True,),
     **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format", "format"), (None,)),
@@ -69,10 +69,17 @@ def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = UNUSE
     if isinstance(values, dict):
         if values.get("make_or_buy") == ADVISED:  # stored as true before cards had that advice
             values = values | {"make_or_buy": True}
-        if values.get("as_trained") and values.get("check_prices"):  # follows from it, and earlier releases lack it
-            values = values | {"check_prices": None}
+        if _has_default_price_check(values):  # whatever is `unused`, since the folders of stored runs are named without it
+            values = {key: value for key, value in values.items() if key != "check_prices"}
         return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
     return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
+
+
+def _has_default_price_check(values: Mapping[str, Any]) -> bool:
+    """Whether `check_prices` is unset, or as `as_trained` sets it beside the target and the make-or-buy limit of a node."""
+    target = values.get("target_attainment")
+    has_own_target = target is not None and (target != TARGET_ATTAINMENT or values.get("make_or_buy") is None)
+    return values.get("check_prices") is None or bool(values["check_prices"] and values.get("as_trained") and not has_own_target)
 
 
 def fingerprint(*inputs: object, sources: tuple[str, ...] = SOURCES) -> str:
