@@ -260,6 +260,7 @@ def fill(page: str) -> str:
             "verdict",
             "as_trained",
             "owner_gain",
+            "leaving",
         }:  # these compare quotes, and name each
             text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
         mark = match[0].partition("\n")[0]

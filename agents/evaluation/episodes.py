@@ -298,7 +298,7 @@ def play_episodes(
 
 
 def welfare_by_episode(simulation: Simulation, policy: "LoadedPolicy", seed: int, episodes: int | range) -> NDArray[np.float64]:
-    """Play the episodes of `run_seeds`, without recording their requests."""
+    """Play the episodes of `run_seeds`, without measuring their requests."""
     return np.asarray(play_lineup(simulation, policy, {}, seed, episodes).rewards.sum(axis=1))
 
 

@@ -92,7 +92,7 @@ def play_served(
 ) -> ServedResult:
     """Play a deployment on all providers, or only on the first `among` others.
 
-    These need a learned reserve, unless the first is served as trained.
+    These need a learned reserve or that of the first, unless it is served as trained. All check prices alike.
     """
     own = simulation.env.limits
     if deployment.reserve:

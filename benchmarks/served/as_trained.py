@@ -1,5 +1,6 @@
 """Scores policies under a node's limits, inside and outside their training. Rows are cached in runs/served."""
 
+from argparse import ArgumentTypeError
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -13,7 +14,7 @@ from benchmarks.measure import command_line
 from benchmarks.served.__main__ import CONTROL, MARKETS, SEED, SHIPPED
 from benchmarks.served.report import AS_TRAINED, FORMULA, ROUTER, SEAT, SLOW, TRAINED, WAVES, as_trained_tables, owner_table
 from benchmarks.study import cached, simulation_of
-from wwwserve import RunConfig, Simulation, configure, scenario
+from wwwserve import PolicyError, RunConfig, Simulation, configure, scenario
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.git_info import source
@@ -48,9 +49,12 @@ def in_windows(market: Path) -> Simulation:
 
 def as_advised(folder: str) -> Deployment:
     """Read a policy of `python train.py` from the command line."""
-    card = read_card(Path(folder))
+    try:
+        card = read_card(Path(folder))
+    except PolicyError as error:
+        raise ArgumentTypeError(error) from None
     if (reserve := advised_reserve(card)) is None:
-        raise SystemExit(f"FOLDER: the card in {folder} advises no reserve; let its training finish")
+        raise ArgumentTypeError(f"the card in {folder} advises no reserve; let its training finish")
     return Deployment(TRAINED, folder, reserve, as_trained=True, make_or_buy=advised_make_or_buy(card))
 
 
