@@ -103,7 +103,7 @@ def test_the_setup_of_serve(line, market, miss_cost, interval_s, reserve, min_ru
     assert (capacity.reserve, capacity.min_running) == (reserve, min_running)
 
 
-LIMITS = {"make_or_buy": "true", "target_attainment": "0.99", "reserve": "learned"}
+LIMITS = {"make_or_buy": "true", "check_prices": "true", "target_attainment": "0.99", "reserve": "learned"}
 
 
 @pytest.mark.parametrize(

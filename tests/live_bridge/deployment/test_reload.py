@@ -39,7 +39,7 @@ CHANGES = {
     "as trained": ({"policy": "ppo_router", "capacity": {"all_on_s": 300, "as_trained": True}}, "provider", "serving"),
     "miss cost": ({"capacity": {"miss_cost": 0.01, "markup": 0.2}}, "provider", "serving"),
     "miss worth": ({"capacity": {"miss_worth_s": 5}, "decision_interval_s": 0.3}, "fleet", "released"),
-    "make or buy": ({"capacity": {"make_or_buy": False}}, "fleet", "released"),
+    "purchases": ({"capacity": {"make_or_buy": False, "check_prices": False}}, "fleet", "released"),
     "limits": ({"capacity": {"target_attainment": 0.9, "min_attainment": 0.5, "max_starts_per_hour": 9}}, "fleet", "released"),
     "minimum": ({"capacity": {"min_running": 1}}, "fleet", "serving"),
     "dry run": ({"capacity": {"dry_run": True}}, "fleet", "serving"),

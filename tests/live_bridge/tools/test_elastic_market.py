@@ -95,7 +95,7 @@ def test_serve_compare_and_play_served_get_the_same_limits(tmp_path, monkeypatch
         assert node.capacity.miss_cost == default_miss_cost(setup.terms) and node.engine.learn_profile
 
     make_batch = Mock(side_effect=InterruptedError)
-    monkeypatch.setattr(served, "make_batch", make_batch)
+    monkeypatch.setattr("wwwserve.agents.evaluation.episodes.make_batch", make_batch)
     simulation = Simulation(env=replace(setup.scenario, limits=OwnerLimits(**in_scenario)), market=setup.terms)
     with pytest.raises(InterruptedError):
         served.play_served(simulation, served.Deployment(policy, policy, reserve), episodes=1, seed=0)
