@@ -1,4 +1,4 @@
-"""Restarts two servers in turn under chats, by SIGTERM: paced vLLM behind a node, or nodes behind HAProxy in TCP mode."""
+"""Sends two servers SIGTERM under chats: paced vLLM behind a node, in turn or together, or nodes behind HAProxy in TCP mode."""
 
 import asyncio
 import os
@@ -7,7 +7,7 @@ import shutil
 import signal
 import tempfile
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -24,7 +24,7 @@ from live_bridge.engine.process import paced_command
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 
-PROFILE, CLIENTS, READY_S = "l40s_qwen3_4b", 12, 300.0
+PROFILE, CLIENTS, READY_S, PAUSE_S = "l40s_qwen3_4b", 12, 300.0, 4.0
 LENGTHS = 20, 50, 100, 150, 400
 """Of the answers in turn, in tokens."""
 HAPROXY = """
@@ -98,16 +98,22 @@ async def chat(client: openai.AsyncOpenAI, model: str, tokens: int, *, is_stream
     return "complete" if reason in ("stop", "length") else "cut, without an error" if text else "empty, without an error"
 
 
-async def roll(port: int, servers: Sequence[Server], chats: int, retries: int) -> Counter[str]:
-    """Send at least so many chats, half of them streamed, and go on until each server has restarted."""
+async def restart_each(servers: Sequence[Server]) -> None:
+    for server in servers:
+        await asyncio.sleep(PAUSE_S)
+        await server.stop()
+        await server.start()
+
+
+async def stop_together(servers: Sequence[Server]) -> None:
+    await asyncio.sleep(PAUSE_S)
+    await asyncio.gather(*(server.stop() for server in servers))
+
+
+async def roll(port: int, disturbance: Coroutine[None, None, None], chats: int, retries: int) -> Counter[str]:
+    """Send at least so many chats, half of them streamed, and go on until the disturbance is over."""
     seen: Counter[str] = Counter()
     serials = count()
-
-    async def restart_each() -> None:
-        for server in servers:
-            await asyncio.sleep(4.0)
-            await server.stop()
-            await server.start()
 
     async def keep_asking() -> None:
         async with openai.AsyncOpenAI(base_url=f"http://127.0.0.1:{port}/v1", api_key="none", max_retries=retries) as client:
@@ -116,20 +122,20 @@ async def roll(port: int, servers: Sequence[Server], chats: int, retries: int) -
                 outcome = await chat(client, model, LENGTHS[serial % len(LENGTHS)], is_streamed=serial % 2 == 1)
                 seen[outcome] += 1
 
-    restarting = asyncio.create_task(restart_each())
+    restarting = asyncio.create_task(disturbance)
     await asyncio.gather(restarting, *(keep_asking() for _ in range(CLIENTS)))
     return seen
 
 
-async def roll_engines(checkout: Path, folder: Path, chats: int) -> Counter[str]:
+async def roll_engines(checkout: Path, folder: Path, chats: int, *args: str, together: bool) -> Counter[str]:
     """Each engine has places for four requests, so that some wait inside it. Clients do not retry."""
-    port, *ports = reserve_ports(3)
+    port, *ports = reserve_ports(4 if together else 3)
     urls, pace = [f"http://127.0.0.1:{one}" for one in ports], Pace(load_profile(PROFILE))
-    commands = [paced_command(str(INTERPRETER), pace, url, ["--max-num-seqs", "4"]) for url in urls]
+    commands = [paced_command(str(INTERPRETER), pace, url, ["--max-num-seqs", "4", *args]) for url in urls]
     engines = [Server(command, one, "/health", ROOT) for command, one in zip(commands, ports, strict=True)]
     front = Server(node(urls, folder, f"engine.profile={PROFILE}", "policy=local_only"), port, "/ready", checkout)
     async with serving(*engines), serving(front):
-        seen = await roll(port, engines, chats, retries=0)
+        seen = await roll(port, stop_together(engines[:2]) if together else restart_each(engines), chats, retries=0)
         successes = re.findall(
             r'^wwwserve_requests_total\{.*outcome="success".*\} (\S+)', await page(port, "/metrics"), re.MULTILINE
         )
@@ -145,22 +151,25 @@ async def roll_nodes(checkout: Path, folder: Path, chats: int) -> Counter[str]:
     (folder / "haproxy.cfg").write_text(HAPROXY.format(port, *ports), encoding="utf-8")
     balancer = Server(["haproxy", "-f", str(folder / "haproxy.cfg")], port, "/ready", ROOT)
     async with serving(engine), serving(*nodes), serving(balancer):
-        return await roll(port, nodes, chats, openai.DEFAULT_MAX_RETRIES)
+        return await roll(port, restart_each(nodes), chats, openai.DEFAULT_MAX_RETRIES)
 
 
 def main() -> None:
     parser = command_line("gateway.restarts", __doc__, "only the chats that the restarts take")
-    parser.add_argument("servers", choices=("engines", "nodes"))
+    parser.add_argument("servers", choices=("engines", "together", "nodes"), help="together: two of three engines stop at once")
+    parser.add_argument("--shutdown-timeout", type=int, metavar="S", help="let vLLM finish its requests")
     parser.add_argument("--checkout", type=Path, default=ROOT, help="of the nodes, such as that of the last release")
     args = parser.parse_args()
-    if args.servers == "engines" and not INTERPRETER.exists():
-        parser.error(f"engines: needs {INTERPRETER}; run `make vllm`")
+    if args.servers != "nodes" and not INTERPRETER.exists():
+        parser.error(f"{args.servers}: needs {INTERPRETER}; run `make vllm`")
     if args.servers == "nodes" and not shutil.which("haproxy"):
         parser.error("nodes: needs haproxy on the PATH; install it")
     with tempfile.TemporaryDirectory() as folder:
-        run = roll_engines if args.servers == "engines" else roll_nodes
-        seen = asyncio.run(run(args.checkout, Path(folder), 0 if args.quick else 200))
-    show(f"Two {args.servers} restart in turn", ("chats", "count"), [(name, str(number)) for name, number in seen.items()])
+        given = args.checkout, Path(folder), 0 if args.quick else 200
+        drain = ["--shutdown-timeout", str(args.shutdown_timeout)] if args.shutdown_timeout else []
+        run = roll_nodes(*given) if args.servers == "nodes" else roll_engines(*given, *drain, together=args.servers == "together")
+        seen = asyncio.run(run)
+    show("Two servers get SIGTERM", ("chats", "count"), [(name, str(number)) for name, number in seen.items()])
     report("gateway.restarts", {"servers": args.servers, "chats": seen}, args.json)
 
 
