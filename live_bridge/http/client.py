@@ -5,10 +5,12 @@ import contextlib
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Self, cast
 
 import httptools
 
+from live_bridge.http.connecting import STAGGER_S, connect_first, remember, resolve
 from live_bridge.http.types import (
     BODILESS,
     ConnectFailed,
@@ -31,6 +33,8 @@ AHEAD_BYTES = 65536
 """Read ahead of the caller; the rest stays with the server."""
 KEPT_S = 4.0
 """Lifetime of an idle connection. uvicorn, and so vLLM, closes one after 5 s, and a request that is sent meanwhile is lost."""
+MAX_AGE_S = 25.0
+"""An older connection gets no further request: its name, or the Service at its address, may lead to another server by now."""
 KEPT = 512
 """Limit of idle connections to one server."""
 UNUSED_S = 1.0
@@ -45,8 +49,8 @@ WITH_BODY = frozenset({"PATCH", "POST", "PUT"})
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Methods that change nothing (RFC 9110, 9.2.1), and so may be sent twice."""
 
-Route = tuple[str, str | None]
-"""Origin and IP address: requests with the same ones share connections."""
+Route = tuple[str, str | None, tuple[str, ...]]
+"""Origin, IP address and its fallbacks: requests with the same ones share connections."""
 
 
 class ClientResponse:
@@ -149,6 +153,7 @@ class ClientConnection(asyncio.Protocol):
         self._unused_s = connect_timeout_s + UNUSED_S  # in a burst, its caller may get its turn late
         self.route = route
         self.loop = asyncio.get_running_loop()  # which makes a system call each time
+        self.expires_s = self.loop.time() + MAX_AGE_S
         self.url = ""  # of the last request
         self.response_began = False  # a byte has arrived since
         self.deadline_s = self._idle_s = NEVER
@@ -340,6 +345,7 @@ class HttpClient:
         self._trust = trust
         self._lines: set[ClientConnection] = set()
         self._idle: dict[Route, list[ClientConnection]] = {}
+        self._reached: dict[str, str] = {}  # by origin: the address that answered when an earlier one did not
         self._timer: asyncio.TimerHandle | None = None
         self.now_s = 0.0  # time of the event loop when the timer last ran
         self._closed = False
@@ -358,6 +364,7 @@ class HttpClient:
         body: bytes = b"",
         *,
         address: str | None = None,
+        fallbacks: tuple[str, ...] = (),
         connect_timeout_s: float = 5.0,
         first_byte_timeout_s: float | None = None,
         idle_timeout_s: float | None = None,
@@ -367,6 +374,7 @@ class HttpClient:
 
         url                    http or https
         address                IP address to connect to; the URL's host is then only used for Host and SNI
+        fallbacks              further IP addresses, in case `address` does not answer
         connect_timeout_s      limit for connecting
         first_byte_timeout_s   limit from sending to the first byte of the response's body, not of its head: vLLM sends the head
                                of a stream long before the first token; None = no limit
@@ -377,7 +385,7 @@ class HttpClient:
         """
         parsed = parse_url(url)
         request = _head(method, parsed, headers or [], len(body)), body
-        route = parsed.origin, address
+        route = parsed.origin, address, fallbacks
         connection = self._take(route)
         while True:
             fresh = connection is None
@@ -419,19 +427,26 @@ class HttpClient:
         secure = parsed.scheme == "https"
         if secure and self._trust is None:
             self._trust = ssl.create_default_context()
+        connect = partial(
+            asyncio.get_running_loop().create_connection,
+            lambda: ClientConnection(self, route, connect_timeout_s),
+            port=parsed.port,
+            ssl=self._trust if secure else None,
+            server_hostname=parsed.host if secure else None,
+        )
         try:
             async with asyncio.timeout(connect_timeout_s):
-                transport, connection = await asyncio.get_running_loop().create_connection(
-                    lambda: ClientConnection(self, route, connect_timeout_s),
-                    route[1] or parsed.host,
-                    parsed.port,
-                    ssl=self._trust if secure else None,
-                    server_hostname=parsed.host if secure else None,
-                )
+                addresses = [route[1], *route[2]] if route[1] else await resolve(parsed.host, min(STAGGER_S, connect_timeout_s / 4))
+                reached = self._reached.get(parsed.origin)
+                addresses = sorted(addresses, key=lambda address: address != reached)
+                stagger_s = min(STAGGER_S, connect_timeout_s / (2 * len(addresses)))
+                reached, (transport, connection) = await connect_first(addresses, connect, lambda lost: lost[0].abort(), stagger_s)
         except TimeoutError:
             raise ConnectFailed(f"{url}: no connection within {connect_timeout_s:g} s") from None
         except (OSError, UnicodeError) as error:
             raise ConnectFailed(f"{url}: no connection: {error}") from error
+        if reached != addresses[0]:
+            remember(self._reached, parsed.origin, reached)
         if not transport.is_closing():
             with contextlib.suppress(OSError):  # it has been reset already
                 probe_when_silent(transport.get_extra_info("socket"))
@@ -462,9 +477,9 @@ class HttpClient:
             self._sweep()
 
     def keep(self, line: ClientConnection) -> None:
-        """Put a connection into the pool, or close it when the pool is full."""
+        """Put a connection into the pool, or close it when it is too old or the pool is full."""
         idle = self._idle.setdefault(line.route, [])
-        if self._closed or len(idle) >= KEPT:
+        if self._closed or len(idle) >= KEPT or self.now_s >= line.expires_s:
             line.transport.abort()
             return
         line.deadline_s = self.now_s + KEPT_S

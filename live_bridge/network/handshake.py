@@ -25,6 +25,7 @@ from websockets.asyncio.connection import Connection
 from websockets.exceptions import WebSocketException
 
 from live_bridge.encoding import canonical_bytes
+from live_bridge.http.connecting import connect_first
 from live_bridge.identity import Identity, node_id, verify
 from live_bridge.network.roster import Member, Roster
 from wwwserve.packages import version
@@ -123,7 +124,7 @@ async def call(
 ) -> tuple[Connection, Roster]:
     """Connect to `peer`; return the connection and the peer's roster, which is not yet verified.
 
-    where    host and port, or sock
+    where    host, port and any fallbacks for the host; or sock
     errors   FAILURES
     """
 
@@ -137,7 +138,13 @@ async def call(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin replaces certificate authorities
-    socket = await connect("wss://member/v1", ssl=context, proxy=None, create_connection=Pinned, **OPTIONS, **where)
+    hosts = [where.pop("host", None), *where.pop("fallbacks", ())]
+
+    async def open_at(host: str | None) -> ClientConnection:
+        place = where | {"host": host} if host else where
+        return await connect("wss://member/v1", ssl=context, proxy=None, create_connection=Pinned, **OPTIONS, **place)
+
+    _, socket = await connect_first(hosts, open_at, lambda lost: lost.transport.abort())
     try:
         async with asyncio.timeout(TIMEOUT_S):
             signature = identity.sign(_HELLO, canonical_bytes(peer, await socket.recv())).hex()

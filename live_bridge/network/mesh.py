@@ -38,8 +38,9 @@ _RETRY_S = 1.0
 async def locate(address: str, allowed_networks: Sequence[str]) -> dict[str, Any]:
     """Resolve HOST:PORT for `handshake.call`, or raise AddressError."""
     url = f"https://{address}"
-    resolved = await AddressPolicy([*_NETWORKS, *allowed_networks], 1, handshake.TIMEOUT_S).resolve(url)
-    return {"host": resolved.ip, "port": parse(url).port}
+    policy = AddressPolicy([*_NETWORKS, *allowed_networks], 1, handshake.TIMEOUT_S)
+    where = {"host": (await policy.resolve(url)).ip, "port": parse(url).port}
+    return where | {"fallbacks": policy.fallbacks(url)} if policy.fallbacks(url) else where
 
 
 def _too_old_for(terms: dict[str, Any], hello: Hello) -> str:

@@ -1,13 +1,13 @@
 """Sends signed requests to peers, at allowed addresses only, and accepts only responses that the peer has signed.
 
 A peer must not be able to make this node connect to hosts that only this node can reach. So an address has one canonical form and
-lies in an allowed network, DNS names are resolved once and pinned, and the HTTP client does not follow redirects.
+lies in an allowed network, DNS names are pinned to checked addresses, and the HTTP client does not follow redirects.
 """
 
 import asyncio
 import ipaddress
+import math
 import re
-import socket
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from email.utils import parsedate_to_datetime
@@ -16,13 +16,16 @@ from typing import NamedTuple
 import orjson
 
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.http.client import ClientResponse, HttpClient
+from live_bridge.http import connecting
+from live_bridge.http.client import MAX_AGE_S, ClientResponse, HttpClient
 from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError
 from live_bridge.peers.signing import MessageSigner
 
 ANSWER_BYTES = 8 << 20
 CONNECT_S = 5.0
 """Wall-clock seconds to connect; independent of the response time, since the peer has answered an offer just before."""
+MAX_FALLBACKS = 7
+"""Further addresses of a peer's name that are tried; each may cost a socket."""
 DATE_ERROR_S = 2.0
 """The header Date counts whole seconds, and is renewed by a timer."""
 
@@ -71,6 +74,12 @@ class ResolvedAddress(NamedTuple):
     ip: str
 
 
+class _Pin(NamedTuple):
+    address: ResolvedAddress
+    fallbacks: tuple[str, ...]
+    expires_s: float  # time of the event loop
+
+
 def parse(url: str) -> Address:
     """Parse http://HOST:PORT or https://HOST:PORT; rejects user, path, query and unusual forms of numbers.
 
@@ -102,9 +111,8 @@ def _plain(ip: IpAddress) -> IpAddress:
     return ip.ipv4_mapped or ip if isinstance(ip, ipaddress.IPv6Address) else ip
 
 
-async def system_resolve(host: str, port: int) -> Sequence[str]:
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    return [str(entry[4][0]) for entry in found]
+async def system_resolve(host: str, port: int) -> Sequence[str]:  # noqa: ARG001 - as Resolve
+    return await connecting.resolve(host)
 
 
 class AddressPolicy:
@@ -122,7 +130,7 @@ class AddressPolicy:
         self._most = most
         self._timeout_s = timeout_s
         self._resolve = resolve
-        self._pins: dict[str, ResolvedAddress] = {}
+        self._pins: dict[str, _Pin] = {}
 
     def check(self, url: str) -> Address:
         """Reject malformed addresses and forbidden IP addresses; only `resolve` looks names up.
@@ -135,14 +143,14 @@ class AddressPolicy:
         return address
 
     async def resolve(self, url: str) -> ResolvedAddress:
-        """Resolve an address once, and return the same IP address from then on.
+        """Resolve an address, and return the same IP address for MAX_AGE_S.
 
         A name is rejected if *any* of its addresses is forbidden.
         errors   AddressError
         """
         known = self._pins.get(url)
-        if known is not None:
-            return known
+        if known is not None and (known.expires_s == math.inf or asyncio.get_running_loop().time() < known.expires_s):
+            return known.address
         address = self.check(url)
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -151,12 +159,18 @@ class AddressPolicy:
             raise AddressError(f"address {url!r}: {address.host} cannot be resolved: {str(error) or 'no answer in time'}") from None
         if not answers:
             raise AddressError(f"address {url!r}: {address.host} has no IP address")
-        admitted = [self._admit(answer, url) for answer in answers]
-        pinned = ResolvedAddress(address.url, str(admitted[0]))
+        first, *others = (str(self._admit(answer, url)) for answer in answers)
+        pinned = ResolvedAddress(address.url, first)
+        self.forget(url)
         while len(self._pins) >= self._most:
             del self._pins[next(iter(self._pins))]
-        self._pins[url] = pinned
+        expires_s = math.inf if connecting.is_ip_address(address.host) else asyncio.get_running_loop().time() + MAX_AGE_S
+        self._pins[url] = _Pin(pinned, tuple(others[:MAX_FALLBACKS]), expires_s)
         return pinned
+
+    def fallbacks(self, url: str) -> tuple[str, ...]:
+        """Return the other IP addresses that `resolve` has just checked."""
+        return self._pins[url].fallbacks if url in self._pins else ()
 
     def forget(self, url: str) -> None:
         """Unpin `url`: the next `resolve` looks it up and checks it again."""
@@ -289,6 +303,7 @@ class PeerClient:
                 [*sent, *JSON],
                 body,
                 address=pinned.ip,
+                fallbacks=self._address_policy.fallbacks(url),
                 connect_timeout_s=min(patience_s, CONNECT_S),
                 first_byte_timeout_s=patience_s,
                 idle_timeout_s=idle_timeout_s,

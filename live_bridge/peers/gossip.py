@@ -506,7 +506,12 @@ async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, ne
     try:
         pinned = await guard.resolve(url)
         with await client.request(
-            "GET", pinned.url + INFO, address=pinned.ip, connect_timeout_s=5.0, first_byte_timeout_s=5.0
+            "GET",
+            pinned.url + INFO,
+            address=pinned.ip,
+            fallbacks=guard.fallbacks(url),
+            connect_timeout_s=5.0,
+            first_byte_timeout_s=5.0,
         ) as reply:
             info = orjson.loads(await reply.body(INFO_BYTES))
     except (HttpError, AddressError) as error:

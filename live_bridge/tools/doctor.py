@@ -453,7 +453,11 @@ class Doctor:
             try:
                 pinned = await self._address_policy.resolve(url)
                 with await self._client.request(
-                    "GET", f"{pinned.url}/health", address=pinned.ip, first_byte_timeout_s=5.0
+                    "GET",
+                    f"{pinned.url}/health",
+                    address=pinned.ip,
+                    fallbacks=self._address_policy.fallbacks(url),
+                    first_byte_timeout_s=5.0,
                 ) as reply:
                     ahead_s = clock_lead_s(reply)
             except (AddressError, HttpError):

@@ -1,0 +1,138 @@
+"""Looks up host names, and connects to the first of their addresses that answers. No name or address holds up another."""
+
+import asyncio
+import ipaddress
+import socket
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Executor, Future
+from functools import lru_cache, partial
+from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
+
+STAGGER_S = 0.25
+"""Head start of an address over the next one (RFC 8305), and of a lookup over the name's last known addresses."""
+MAX_NAMES = 4096
+"""Names whose addresses are remembered."""
+
+T = TypeVar("T")
+
+
+class _ThreadPerCall(Executor):
+    """A lookup cannot be cancelled. In a pool, slow ones would take all threads, and delay the program's exit."""
+
+    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(function(*args, **kwargs))
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                future.set_exception(error)
+
+        try:
+            threading.Thread(target=run, name="lookup", daemon=True).start()
+        except RuntimeError as error:
+            raise OSError(f"no thread for a lookup: {error}") from error
+        return future
+
+
+def _getaddrinfo(host: str) -> list[str]:
+    entries: list[Any] = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    addresses = (f"{ip}%{rest[-1]}" if rest and rest[-1] else ip for *_, (ip, _port, *rest) in entries)  # with IPv6's scope
+    return list(dict.fromkeys(addresses))
+
+
+class _Resolver:
+    """Runs one lookup per name at a time. While a name server is slow or down, its last answer stands (RFC 8767)."""
+
+    def __init__(self) -> None:
+        self._lookups: dict[str, tuple[asyncio.Future[list[str]], float]] = {}  # with their start times
+        self._known: dict[str, list[str]] = {}
+
+    async def resolve(self, host: str, patience_s: float) -> list[str]:
+        loop = asyncio.get_running_loop()
+        if host not in self._lookups:
+            lookup = loop.run_in_executor(_ThreadPerCall(), _getaddrinfo, host)
+            lookup.add_done_callback(partial(self._record, host))
+            self._lookups[host] = lookup, loop.time()
+        lookup, start_s = self._lookups[host]
+        if host in self._known:
+            await asyncio.wait([lookup], timeout=max(start_s + patience_s - loop.time(), 0.0))
+        if not lookup.done() and host not in self._known:
+            await asyncio.wait([lookup])
+        return self._known.get(host) or lookup.result()
+
+    def _record(self, host: str, lookup: asyncio.Future[list[str]]) -> None:
+        del self._lookups[host]
+        error = None if lookup.cancelled() else lookup.exception()
+        if lookup.cancelled() or (isinstance(error, socket.gaierror) and error.errno in (socket.EAI_AGAIN, socket.EAI_FAIL)):
+            return
+        self._known.pop(host, None)
+        if error is None:
+            remember(self._known, host, lookup.result())
+
+
+_RESOLVERS: WeakKeyDictionary[asyncio.AbstractEventLoop, _Resolver] = WeakKeyDictionary()
+
+
+def remember(by_name: dict[str, T], name: str, value: T) -> None:
+    """Store a value, and drop the oldest beyond MAX_NAMES."""
+    by_name[name] = value
+    if len(by_name) > MAX_NAMES:
+        del by_name[next(iter(by_name))]
+
+
+@lru_cache(MAX_NAMES)
+def is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+async def resolve(host: str, patience_s: float = STAGGER_S) -> list[str]:
+    """Return the IP addresses of a host; its last known ones, if it has any, once a lookup has taken `patience_s`.
+
+    errors   OSError, UnicodeError
+    """
+    if is_ip_address(host):
+        return [host]
+    return await _RESOLVERS.setdefault(asyncio.get_running_loop(), _Resolver()).resolve(host, patience_s)
+
+
+async def connect_first(
+    addresses: Sequence[str], connect: Callable[[str], Awaitable[T]], close: Callable[[T], None], stagger_s: float = STAGGER_S
+) -> tuple[str, T]:
+    """Return the first address that `connect` reaches, and its connection. The next is tried after a failure, or `stagger_s`.
+
+    close    ends a connection that has lost the race
+    errors   that of the first address, if all fail
+    """
+    if len(addresses) == 1:
+        return addresses[0], await connect(addresses[0])
+
+    def discard(attempt: asyncio.Future[T]) -> None:
+        if not attempt.cancelled() and attempt.exception() is None:
+            close(attempt.result())
+
+    untried = list(addresses)
+    attempts: dict[asyncio.Future[T], str] = {}
+    try:
+        while True:
+            if untried:
+                address = untried.pop(0)
+                attempts[asyncio.ensure_future(connect(address))] = address
+            pending = [attempt for attempt in attempts if not attempt.done()]
+            if not pending:
+                return addresses[0], next(iter(attempts)).result()  # raises
+            await asyncio.wait(pending, timeout=stagger_s if untried else None, return_when=asyncio.FIRST_COMPLETED)
+            for attempt in attempts:
+                if attempt.done() and attempt.exception() is None:
+                    return attempts.pop(attempt), attempt.result()
+    finally:
+        for attempt in attempts:
+            attempt.cancel()
+            attempt.add_done_callback(discard)
