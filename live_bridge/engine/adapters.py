@@ -192,6 +192,16 @@ class Sglang(Adapter):
         load.cache_hits = sum(one.value for one in prefills if one.labels["mode"] == "prefill_cache")
         return load
 
+    def models(self, text: str | bytes) -> dict[str, dict[str, Any]]:
+        """Add `BASE:ADAPTER` for each LoRA adapter: SGLang lists its bare name, but applies it only under this one."""
+        models = super().models(text)
+        for name, entry in list(models.items()):
+            if (base := entry.get("parent")) in models:
+                context = entry.get("max_model_len") or models[base].get("max_model_len")
+                own = {"id": f"{base}:{name}", "root": entry.get("root", name), "max_model_len": context}
+                models.setdefault(own["id"], entry | own)
+        return models
+
 
 class LlamaCpp(Adapter):
     """llama-server. It lists its slots by default, and exports metrics only on request."""

@@ -208,7 +208,8 @@ class EngineMonitor:
 
     def offered_models(self) -> dict[str, dict[str, Any]]:
         """Return `models`, and an entry for each alias of its settings."""
-        named = self.settings.engine.aliases if self.settings else ()
+        named = self.settings.engine.aliases if self.settings else []
+        named = [*named, *(f"{alias}:{lora}" for alias in named for lora in self.models)]
         entries = {alias: self.models.get(self.aliases[alias], {"object": "model"}) for alias in named if alias in self.aliases}
         return self.models | {alias: entry | {"id": alias} for alias, entry in entries.items()}
 

@@ -66,6 +66,12 @@ class EnginePool:
                 elif alias not in engine.models:
                     rule = f"aliases must not name a model of another engine, got {alias!r}, which {owners[alias].label} lists"
                     errors.append(f"engine {engine.label}: {rule}; remove the alias")
+            engine.aliases |= {  # SGLang's BASE:ADAPTER
+                f"{alias}:{lora}": f"{base}:{lora}"
+                for alias, base in engine.aliases.items()
+                for lora in engine.models
+                if f"{base}:{lora}" in engine.models and f"{alias}:{lora}" not in owners
+            }
         return errors
 
     def able(self, model: str, context_tokens: int = 0) -> tuple[int, ...]:
