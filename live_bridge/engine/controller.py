@@ -4,6 +4,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -11,7 +12,7 @@ from live_bridge.config import EngineSettings, engine_profile
 from live_bridge.engine.billing import Bill, Meter
 from live_bridge.engine.changes import Change, ChangeLog
 from live_bridge.engine.driver import EngineDriver
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import EngineMonitor, engine_key
 from live_bridge.engine.states import SERVING, SILENT, STARTING, STOPPED, STOPPING, UNKNOWN, Finding, Observed, Wanted, next_state
 from live_bridge.errors import UserError
 from live_bridge.scheduler import events as on
@@ -443,6 +444,8 @@ class EngineController:
             self.monitor.models, self.start_s = {}, 0.0
         self.driver.settings = replace(self.driver.settings, engine=new)
         self.monitor.configure(self.driver.settings)
+        with suppress(UserError):  # the reload has checked the file, which may have gone while the engine drained
+            self.monitor.headers = engine_key(self.driver.settings)
 
     async def until_released(self) -> bool:
         """Wait until a paused engine is drained and stopped, or resumed; return False if a stop fails."""
