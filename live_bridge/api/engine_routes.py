@@ -141,6 +141,7 @@ async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: R
                 response.send(status, headers, body)
     except HttpError as error:
         attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR, f"engine: {error}")
+        attempt.is_aborted = isinstance(error, AnswerAborted)
     if attempt.failure is None:
         attempt.outcome = SUCCESS
     engine.record_speed(job)

@@ -4,6 +4,7 @@ import re
 import sys
 
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.execution.aborts import AnswerAborted, is_drain_error
 from live_bridge.execution.answer_events import ERROR_BYTES, AnswerError, check_whole
 from live_bridge.execution.attempt import SUCCESS, Failure, WholeResponse, failure_of
 from live_bridge.execution.job import InFlightRequest
@@ -52,6 +53,7 @@ async def read_answer(
     except HttpError as error:
         is_dropped = stream and not stream.began and job.path == RESPONSES and isinstance(error, ConnectionBroken)
         attempt.fail(Failure.DROPPED if is_dropped else Failure.ERROR, f"engine: {error}")
+        attempt.is_aborted = isinstance(error, AnswerAborted)
         if stream and stream.began:
             await stream.cut(error)
 
@@ -71,6 +73,10 @@ async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, resp
 def record_error(job: InFlightRequest, engine: EngineMonitor | None, status: int, response: WholeResponse) -> None:
     """Classify an engine's error. A 404 is an outage only if the engine denies a model that it lists."""
     facts, body = job.facts, response[2]
+    if engine and not job.is_answered and is_drain_error(status, body):
+        engine.note_draining(job)
+        job.attempt.fail(Failure.UNREACHABLE, f"engine: {engine.root} is shutting down")
+        return
     failure = failure_of(status)
     is_listed = not facts.model or (engine and engine.listed_name(facts.model))
     if status == 404 and is_listed and not facts.needs_store and _LOST_MODEL.search(body, 0, ERROR_BYTES):

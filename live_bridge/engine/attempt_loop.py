@@ -35,11 +35,13 @@ class AttemptLoop:
         self.budget.earn()
         while (attempt := await self.attempt()) and attempt.failure and self.can_continue():
             await self._look_behind_proxy(attempt)
+            await self._probe_replicas()
             step, candidates = await self._decide()
             if step.uses_budget:
                 self.budget.spend()
             if step.action is Action.FINISH or not self.apply(step, candidates):
                 await self._judge_final_error(attempt)
+                self._doubt_engines()
                 return
 
     async def _look_behind_proxy(self, attempt: Attempt) -> None:
@@ -50,6 +52,20 @@ class AttemptLoop:
             if await engine.is_cut_off():
                 attempt.fail(Failure.ERROR, f"engine: {engine.error}")
                 attempt.is_alive = False
+
+    async def _probe_replicas(self) -> None:
+        """Keep a request that is suspected of a crash from engines that are down already.
+
+        A proxy answers alike if its engine was gone and if the request has crashed it, so only a probe beforehand tells these apart.
+        """
+        if any(one.may_have_crashed and (one.is_alive is False or not one.status) for one in self.job.attempts):
+            await asyncio.gather(*(self.pool.monitors[index].is_cut_off() for index in self.candidates().running))
+
+    def _doubt_engines(self) -> None:
+        if not self.job.attempt.is_about_request:
+            for attempt in self.job.attempts:
+                if isinstance(attempt.executor, int) and (attempt.is_aborted or attempt.status in (401, 500)):
+                    self.pool.monitors[attempt.executor].doubt()
 
     async def _judge_final_error(self, attempt: Attempt) -> None:
         """Find out whether the request is to blame for an own engine's 500, since that is no miss."""
@@ -78,7 +94,7 @@ class AttemptLoop:
         for attempt in self.job.attempts:
             if isinstance(attempt.executor, int) and attempt.is_alive is None:
                 engine = self.pool.monitors[attempt.executor]
-                await engine.poll()
+                await engine.shared_poll()
                 attempt.is_alive = engine.serves
 
     def untried(self) -> list[EngineMonitor]:

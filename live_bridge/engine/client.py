@@ -118,6 +118,7 @@ class EngineClient:
         self._next_canary_s: dict[int, float] = {}  # by engine
         self._next_similar_s: dict[int, float] = {}
         self._canary_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._short_canaries: dict[tuple[int, str, bytes], asyncio.Task[bool | None]] = {}  # under way, by engine, path and body
         self._canary_serials = count()
 
     @property
@@ -264,8 +265,14 @@ class EngineClient:
         return is_served
 
     async def _serves_short_canary(self, job: InFlightRequest) -> bool:
+        """Requests that fail together share one."""
+        body = short_canary(job)
+        key = job.engine, job.path, body
+        if key not in self._short_canaries:
+            self._short_canaries[key] = asyncio.create_task(self._send_canary(job, body))
+            self._short_canaries[key].add_done_callback(lambda _: self._short_canaries.pop(key))
         try:
-            is_served = await self._send_canary(job, short_canary(job))
+            is_served = await asyncio.shield(self._short_canaries[key])
         except TimeoutError:
             return self._engines.engine_of(job).is_at_work()
         return has_remote_media(job.body) if is_served is None else is_served  # the canary may not suit this route

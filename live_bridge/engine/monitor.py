@@ -1,6 +1,7 @@
 """Monitors an engine: probes whether it serves its models, scrapes its load, and tracks the age of the metrics."""
 
 import asyncio
+import json
 import logging
 import math
 import time
@@ -18,13 +19,16 @@ from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_ad
 from live_bridge.engine.cache_hits import cached_part
 from live_bridge.engine.progress import StreamProgress
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
+from live_bridge.engine.shared_probe import PROBE_GAP_S, SharedProbe
 from live_bridge.engine.speed import Measured
 from live_bridge.errors import UserError
+from live_bridge.execution.aborts import has_aborted_choice, is_drain_error
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, is_proxy_error
+from live_bridge.execution.canary import short_canary
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import EMBEDDINGS, READING, ROUTES, TOKENIZING
+from live_bridge.execution.request import EMBEDDINGS, PATHS, READING, ROUTES, TOKENIZING, with_fields
 from live_bridge.http.client import HttpClient
-from live_bridge.http.types import ConnectFailed, EventCounter, Headers
+from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = logging.getLogger(__name__)
@@ -40,6 +44,8 @@ AVOID_S = 10.0
 """Wall-clock seconds until a faulty engine is tried again."""
 MODELS_S = 3.0
 """Time limit (wall clock) for the list of models: users wait for it."""
+REACH_S = 1.0
+"""Time limit (wall clock) for the question whether a proxy reaches its engine: a retry waits for it."""
 
 
 class Execution:
@@ -119,6 +125,10 @@ class EngineMonitor:
         """Whether that probe found no engine at the address, not even one that is busy or loading."""
         self.is_silent = False
         """Whether it got a connection, but no answer. That says nothing about the engine's state."""
+        self.is_draining = False
+        """Whether it refuses new requests because it is shutting down. It still passes probes, and finishes running requests."""
+        self.fails_canary = False
+        """Whether it passes probes, but fails a trivial request of a kind that it has served before."""
         self.was_asleep = False
         """By the engine's latest answer."""
         self.answered_s = -math.inf
@@ -155,6 +165,14 @@ class EngineMonitor:
         self._has_proxy = False  # one has answered in its place
         self._was_alive = True  # as last logged
         self._wake = asyncio.Event()
+        self._woken_s = -math.inf  # by a failure, on the monotonic clock
+        self._served_kind = ("", "")  # path and model of the latest served request
+        self._served_canary: tuple[str, bytes] | None = None  # path and body of a trivial request of that kind
+        self._due_canary: tuple[str, bytes] | None = None  # each probe sends it, until the engine no longer fails it
+        self.shared_poll = SharedProbe(lambda: self.poll())  # noqa: PLW0108 - `poll` may be replaced
+        """As `poll`, for requests that have failed."""
+        self.is_cut_off = SharedProbe(self._is_cut_off)
+        """Returns whether no engine is at the address, or behind the proxy there."""
         self._reserved_tokens, self._turn, self._freed = 0, asyncio.Lock(), asyncio.Event()
         self.turned: Callable[[], None] = lambda: None
         """Called when the engine stops answering."""
@@ -261,12 +279,17 @@ class EngineMonitor:
     @property
     def alive(self) -> bool:
         """Return whether the engine has served of late, with or without valid metrics: one slow probe does not count."""
-        return not self._is_gone and self._clock.now() - self.answered_s <= self.stale_s
+        return not (self._is_gone or self.is_draining) and self._clock.now() - self.answered_s <= self.stale_s
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether a balancer should send requests for it. Those that come nonetheless still try an engine that is alive."""
+        return self.alive and not self.fails_canary
 
     @property
     def may_finish(self) -> bool:
-        """Whether its running requests may still be answered: a proxy at its limit refuses only new ones."""
-        return self.alive or (self._has_proxy and self._clock.now() - self.answered_s <= self.stale_s)
+        """Whether its running requests may still be answered: a proxy at its limit, or a draining engine, refuses only new ones."""
+        return self.alive or ((self._has_proxy or self.is_draining) and self._clock.now() - self.answered_s <= self.stale_s)
 
     def heard(self) -> None:
         """Record that the engine has just sent tokens, so it is up, even without metrics."""
@@ -308,6 +331,41 @@ class EngineMonitor:
         self.served.extend(served.split(facts.choices, job.samples))
         if attempt.is_served and facts.choices == 1:
             self.progress.learn(job)
+        if attempt.is_served and job.path in PATHS:
+            self.fails_canary = False
+            if self._served_kind != (job.path, facts.model):
+                self._served_kind = job.path, facts.model
+                self._served_canary = self._canary_like(job)
+
+    def _canary_like(self, job: InFlightRequest) -> tuple[str, bytes]:
+        body, name = short_canary(job), self.aliases.get(job.facts.model)
+        return job.path, with_fields(body, b'"model":' + json.dumps(name).encode()) if name else body
+
+    def note_draining(self, job: InFlightRequest) -> None:
+        """Take the engine out of use, since it has refused a request with the error of a shutdown."""
+        canary = self._canary_like(job) if job.path in ROUTES else None
+        self._due_canary = canary if job.path in PATHS else self._served_canary or canary
+        self.is_draining = self._due_canary is not None
+
+    def doubt(self) -> None:
+        """Let the next probe find out whether the engine serves anybody: it has failed a request that nobody has served."""
+        self._due_canary = self._due_canary or self._served_canary
+
+    async def _send_due_canary(self, path: str, body: bytes) -> None:
+        """An engine that drains or is broken fails at once, so one that takes its time counts as serving."""
+        status, answer = 0, b""
+        with suppress(TimeoutError):
+            status, answer = await self.ask(self.root + path, body=body)
+        is_aborted = has_aborted_choice(path, answer)
+        self.is_draining = is_drain_error(status, answer) or (self.is_draining and is_aborted)
+        self.fails_canary = is_aborted or status == 500 or (status == 401 and bool(self.headers))
+        if self.is_draining:
+            self.error = f"{self.root}: the engine is shutting down, and takes no new requests"
+        elif self.fails_canary:
+            what = "aborts" if is_aborted else f"answers {status} to"
+            self.error = f"{self.root}{path}: {what} a request for one token; the engine's own log says why"
+        else:
+            self._due_canary = None
 
     def _output_tokens(self, job: InFlightRequest) -> tuple[int, bool]:
         """Return the tokens of an answer, and whether they tell its steps exactly. Reading a prompt takes one step."""
@@ -332,7 +390,9 @@ class EngineMonitor:
     def wake(self) -> None:
         """Scrape now instead of at the end of the interval: a request has just failed."""
         self._failed_s = self._clock.now()
-        self.interrupt()
+        if time.monotonic() - self._woken_s >= PROBE_GAP_S:
+            self._woken_s = time.monotonic()
+            self.interrupt()
 
     def interrupt(self) -> None:
         """End the current or the next `rest`."""
@@ -368,6 +428,8 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
+            if serves and self._due_canary:
+                await self._send_due_canary(*self._due_canary)
         except ConnectFailed as error:
             self._failed("unreachable", str(error))
             serves = False
@@ -383,6 +445,8 @@ class EngineMonitor:
             self._is_gone = False
             self.heard()
         elif serves is False and not has_timed_out:  # one lost packet must not take an engine out of use
+            self.is_draining = self.fails_canary = False
+            self._due_canary = None
             self.gone()
 
     def _log_change(self) -> None:
@@ -449,8 +513,14 @@ class EngineMonitor:
             raise ConnectFailed(f"{url}: a proxy answers {status}, so it cannot reach the engine")
         return status, body
 
-    async def is_cut_off(self) -> bool:
-        """After a request has got 502 or 503, probe. A proxy may word its 503 like an engine, but then for the models too."""
+    async def _is_cut_off(self) -> bool:
+        """A proxy may word its 503 like an engine, but then for the models too. Their list costs a full engine no work."""
+        try:
+            if (await self.ask(self.root + self.adapter.models_path, REACH_S))[0] not in PROXY_STATUSES:
+                return False
+        except OSError as error:
+            if not isinstance(error, ConnectFailed):
+                return False
         await self.poll()
         if self.serves or self.is_absent or self.is_silent:
             return self.is_absent
@@ -496,13 +566,18 @@ class EngineMonitor:
         """Timeout (market s) of one request: two of them, one after the other, end before older metrics are stale."""
         return self.stale_s if self._health is None else max((self.stale_s - self._period_s) / 2.0, self.stale_s / 4.0)
 
-    async def ask(self, url: str, timeout_s: float | None = None, headers: Headers | None = None) -> tuple[int, bytes]:
-        """Fetch a page. `timeout_s` is on the wall clock; `headers` are for an engine without any of its own."""
+    async def ask(
+        self, url: str, timeout_s: float | None = None, headers: Headers | None = None, *, body: bytes = b""
+    ) -> tuple[int, bytes]:
+        """Fetch a page, or post `body`. `timeout_s` is on the wall clock; `headers` are for an engine without any of its own."""
         patience_s = timeout_s or self._clock.to_wall_seconds(self._patience_s)
         connect_timeout_s = timeout_s or min(patience_s, self._clock.to_wall_seconds(2 * self._period_s))
+        method, headers = "GET", self.headers or headers
+        if body:
+            method, headers = "POST", [*JSON, *(headers or ())]
         async with asyncio.timeout(patience_s):
             with await self._client.request(
-                "GET", url, self.headers or headers, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
+                method, url, headers, body, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
             ) as reply:
                 return reply.status, await reply.body(ANSWER_BYTES)
 

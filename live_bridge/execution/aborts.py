@@ -9,16 +9,23 @@ from live_bridge.http.types import HttpError
 
 _ABORT = b'"abort"'
 _ABORTED_CHOICE = re.compile(rb'"finish_reason": ?"abort"')
+_DRAINING = re.compile(rb'"message": ?"cannot schedule new futures after (?:interpreter )?shutdown"')
+"""The whole message, so that no quotation of a request matches."""
 _MARKERS = {MESSAGES: b"message_delta", RESPONSES: b'"output_tokens"'}
 _WITHOUT_CHOICES = frozenset({MESSAGES, RESPONSES, EMBEDDINGS, *TOKENIZING})
 """Some of these routes quote objects, into which a client could write any finish reason."""
 
 
 class AnswerAborted(HttpError):  # noqa: N818 - it says what happened
-    """Counts like a connection that the engine has dropped."""
+    """Counts against the engine like a dropped connection, but not against the request."""
 
     def __init__(self) -> None:
         super().__init__("has aborted the answer")
+
+
+def is_drain_error(status: int, body: bytes) -> bool:
+    """Return whether this is how vLLM refuses new requests while it finishes the running ones, with --shutdown-timeout."""
+    return status >= 500 and _DRAINING.search(body) is not None
 
 
 def abort_marker(path: str) -> bytes:

@@ -25,6 +25,8 @@ NO_RETRY = b"x-should-retry", b"false"
 """OpenAI's and Anthropic's clients obey this header, and so does a buyer."""
 REQUEST_FAULT = b"x-request-fault", b"true"
 """By this header, a seller says that its engine fails this request, and serves a canary."""
+ENGINE_STOPPED = b"x-engine-stopped", b"true"
+"""By this header, a seller says that its engines have aborted a request or never got it, so it has crashed none."""
 _API_ERROR = re.compile(rb'\s*\{.*"(?:error|detail)"', re.DOTALL)
 Executor = int | str
 """The index of an own engine, or the id of a peer."""
@@ -33,7 +35,7 @@ WholeResponse = tuple[int, Headers, bytes]
 
 class Failure(Enum):
     BUSY = auto()  # the engine's queue is full
-    UNREACHABLE = auto()  # the engine refuses the connection, or the peer refuses work that it has accepted
+    UNREACHABLE = auto()  # the engine refuses the connection or drains, or the peer refuses work that it has accepted
     INVALID = auto()  # the engine refuses this request, or lacks its route
     UNAVAILABLE = auto()  # the engine or its gateway refuses all requests
     DROPPED = auto()  # a stream of /v1/responses ends before any output; vLLM does that if it is busy, too
@@ -71,6 +73,7 @@ class Attempt:
     is_alive: bool | None = None  # the executor, afterwards; None = unknown
     is_request_fault: bool | None = None  # of an ERROR; None = unknown
     failed_s: float = field(default=0.0, kw_only=True)  # on the monotonic clock
+    is_aborted: bool = field(default=False, kw_only=True)  # an ERROR because its engine was told to stop
 
     def fail(self, failure: Failure, reason: str = "", status: int = 0, response: WholeResponse | None = None) -> None:
         self.failure = failure
@@ -110,6 +113,8 @@ class Attempt:
     @property
     def may_have_crashed(self) -> bool:
         """Only an executor that has reported its error, and is healthy afterwards, has certainly survived the request."""
+        if self.is_aborted:
+            return False
         return self.failure in (Failure.ERROR, Failure.DROPPED) and self.status != 401 and not (self.status and self.is_alive)
 
 

@@ -111,7 +111,7 @@ def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: C
 def _after_engine(attempts: Sequence[Attempt], request: RequestTraits, candidates: Candidates, budget: RetryBudget) -> Step:
     last = attempts[-1]
     local = [one for one in attempts if not one.peer]
-    may_move = len({one.executor for one in local if one.was_received}) < MAX_REFUSALS
+    may_move = len({one.executor for one in local if one.was_received and not one.is_aborted}) < MAX_REFUSALS
     is_free = _is_free(last, candidates.running, candidates)
     if candidates.running and may_move and (is_free or not budget.is_spent):
         return Step(Action.TRY_REPLICA, uses_budget=not is_free)
@@ -128,7 +128,7 @@ def _after_engine(attempts: Sequence[Attempt], request: RequestTraits, candidate
     if error.is_request_fault:  # or the error was transient
         return Step(Action.REPEAT, uses_budget=True) if _may_run_again(attempts, candidates, budget) else FINISH
     is_unexplained = last.status in _AMBIGUOUS and last.is_alive is not False and last.is_request_fault is None
-    if is_unexplained and (candidates.released or request.has_remote_media):
+    if is_unexplained and not last.is_aborted and (candidates.released or request.has_remote_media):
         return Step(Action.SEND_CANARY)
     if candidates.released and may_move:  # by the end of a start, a crashed engine may be back
         return _CHECK_FOR_CRASH if last.may_have_crashed and last.is_alive is None else Step(Action.START_REPLICA)
@@ -159,7 +159,7 @@ def _after_peer(attempts: Sequence[Attempt], request: RequestTraits, candidates:
         if candidates.needs_peer or not (candidates.running or is_worth_start):
             return _try_peers(candidates.peers)
         return Step(Action.TRY_ANY)
-    if _runs(attempts) >= budget.max_runs or (last.forbids_retry and candidates.needs_peer and not candidates.peers):
+    if not _has_run_left(attempts, budget) or (last.forbids_retry and candidates.needs_peer and not candidates.peers):
         return FINISH
     is_free = _is_free(last, candidates.healthy, candidates)
     return Step(Action.REROUTE, uses_budget=not is_free) if is_free or not budget.is_spent else FINISH
@@ -167,12 +167,18 @@ def _after_peer(attempts: Sequence[Attempt], request: RequestTraits, candidates:
 
 def _is_free(last: Attempt, targets: Collection[Executor], candidates: Candidates) -> bool:
     """The budget is for an overload, in which executors stay alive and all of them fail."""
-    return last.failure is not Failure.ERROR or last.is_alive is False or any(one in candidates.healthy for one in targets)
+    is_lost = last.is_alive is False or last.is_aborted
+    return last.failure is not Failure.ERROR or is_lost or any(one in candidates.healthy for one in targets)
 
 
 def _may_run_again(attempts: Sequence[Attempt], candidates: Candidates, budget: RetryBudget) -> bool:
-    has_run_left = attempts[-1].failure is Failure.ERROR and _runs(attempts) < budget.max_runs
+    has_run_left = attempts[-1].failure is Failure.ERROR and _has_run_left(attempts, budget)
     return has_run_left and candidates.can_reroute and not budget.is_spent
+
+
+def _has_run_left(attempts: Sequence[Attempt], budget: RetryBudget) -> bool:
+    """An owner who allows no retry gets none after an abort either."""
+    return budget.max_runs > 1 and _runs(attempts) < budget.max_runs
 
 
 def _try_peers(peers: Sequence[str]) -> Step:
@@ -180,9 +186,10 @@ def _try_peers(peers: Sequence[str]) -> Step:
 
 
 def _runs(attempts: Sequence[Attempt]) -> int:
-    """Count the attempts that ran. A dropped stream did if its engine was then gone."""
+    """Count the attempts that ran. A dropped stream did if its engine was then gone. The first aborted ones are left out."""
     failures = [one.failure for one in attempts]
-    return failures.count(Failure.ERROR) + [*pairwise(failures)].count((Failure.DROPPED, Failure.UNREACHABLE))
+    excused = min(sum(one.is_aborted for one in attempts), MAX_REPEATS)
+    return failures.count(Failure.ERROR) + [*pairwise(failures)].count((Failure.DROPPED, Failure.UNREACHABLE)) - excused
 
 
 def repeats(attempts: Sequence[Attempt]) -> int:
@@ -193,6 +200,11 @@ def repeats(attempts: Sequence[Attempt]) -> int:
 def crashes(attempts: Sequence[Attempt]) -> int:
     """Count the executors that a request may have taken down."""
     return len({one.executor for one in attempts if one.may_have_crashed})
+
+
+def were_engines_stopped(attempts: Sequence[Attempt]) -> bool:
+    """Return whether each engine has aborted the request, or has not got it."""
+    return all(one.is_aborted or one.failure is Failure.UNREACHABLE for one in attempts)
 
 
 def best_error(attempts: Sequence[Attempt], avoided: Collection[str] = ()) -> Attempt:
