@@ -3,10 +3,12 @@
 import os
 import re
 import shutil
+import socket
 from collections import Counter
 from collections.abc import Container, Mapping
 from dataclasses import InitVar, asdict, dataclass, field, make_dataclass, replace
 from functools import cached_property
+from ipaddress import ip_address
 from itertools import product
 from operator import attrgetter
 from pathlib import Path
@@ -44,6 +46,7 @@ NETWORK_FILE, TERMS_FILE = "network.yaml", "terms.yaml"
 TRAINED_TERMS_FILE = "trained_terms.yaml"
 """File in the data folder of a node that took its terms from a card at its first start."""
 DESCRIPTION_FILE = "description.json"
+PROTECTIONS_FILE = "protections"
 _TOKEN = re.compile(r"wws1_.*|[\w-]{40,}", re.DOTALL)
 """An invite, or what is left of one."""
 URL = re.compile(r"https?://(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?(?:/[!-~]*)?", re.ASCII)
@@ -520,9 +523,21 @@ class NodeSettings:
         return self.capacity.target if self.capacity.miss_cost and self.policy != "local_only" else 0.0
 
     @property
+    def listens_everywhere(self) -> bool:
+        """Whether `listen` is all addresses, in any spelling that the system takes, such as 0, [::0] or []."""
+        host = self.address()[0]
+        if host in {"", "*"}:
+            return True
+        try:
+            address = ip_address(host if ":" in host else socket.inet_aton(host))
+        except (OSError, ValueError):
+            return False
+        return (getattr(address, "ipv4_mapped", None) or address).is_unspecified
+
+    @property
     def is_closed_to_peers(self) -> bool:
         """Whether the node listens on all addresses and names none for peers: it then serves clients only."""
-        return self.address()[0] in {"0.0.0.0", "::", "*"} and self.advertise is None and not self.is_invite_only  # noqa: S104
+        return self.listens_everywhere and self.advertise is None and not self.join and not self.is_invite_only
 
     @property
     def join_urls(self) -> list[str]:
@@ -536,7 +551,7 @@ class NodeSettings:
     def _check_reach(self) -> None:
         host, _ = self.address()
         if not self.is_invite_only:
-            if self.is_closed_to_peers and self.join:
+            if host in {"0.0.0.0", "::", "*"} and self.advertise is None and self.join:  # noqa: S104 - others have always started
                 raise ValueError(f"listen is {host}, all addresses: set advertise to a URL at which peers reach this node")
         elif self.join_urls or len(self.join) > 1:
             raise ValueError("join must be one token in an invite-only network; to join by URL, use a new data_dir and no --public")
@@ -683,7 +698,7 @@ def engine_profile(settings: EngineSettings) -> EngineProfile:
 RELOADED_OF_ENGINE = (
     *("url", "name", "cost_per_hour", "aliases", "launch_model", "launch_args", "python", *_COMMANDS, "release"),
     *("start_timeout_s", "stop_timeout_s", "silence_timeout_s", "release_after_idle_s", "gpu", "max_turn_s"),
-    *("paced_slowdown", "paced_noise"),
+    *("paced_slowdown", "paced_noise", "api_key_file"),
 )
 AT_ONCE = (
     "policy",

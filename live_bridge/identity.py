@@ -1,6 +1,7 @@
 """Identity of a node: an Ed25519 key in a file that only its owner can read, and the id derived from the key."""
 
 import hashlib
+import logging
 import os
 from functools import lru_cache
 from pathlib import Path
@@ -9,7 +10,9 @@ from nacl.bindings import crypto_sign, crypto_sign_open, crypto_sign_seed_keypai
 from nacl.exceptions import BadSignatureError
 
 from live_bridge.encoding import canonical_bytes
+from live_bridge.private_files import is_opened_by_mount, restore_private_modes
 
+LOG = logging.getLogger(__name__)
 ID_BYTES = 20
 KEY_BYTES = 32
 SIGNATURE_BYTES = 64
@@ -78,8 +81,17 @@ def load(path: Path) -> Identity:
 
 def _read(path: Path) -> Identity:
     mode = path.stat().st_mode & 0o777
-    if mode & 0o077:
-        raise IdentityError(f"{path}: a key must be readable by its owner alone, its mode is {mode:04o}; chmod 600 {path}")
+    if mode & 0o077 and is_opened_by_mount(path):
+        restore_private_modes(path.parent)
+        if path.stat().st_mode & 0o077:
+            LOG.warning("%s: its group can read it, and this user cannot change that; give the fsGroup to this node alone", path)
+        else:
+            LOG.info("%s: its group could read it, as after a mount with fsGroup; the private files have mode 0600 again", path)
+    elif mode & 0o077:
+        raise IdentityError(
+            f"{path}: a key must be readable by its owner alone, its mode is {mode:04o}; chmod 600 {path}. "
+            "If Kubernetes' fsGroup changes it at each mount, also set fsGroupChangePolicy: OnRootMismatch"
+        )
     text = path.read_text(encoding="ascii", errors="replace").strip()
     try:
         seed = bytes.fromhex(text)

@@ -8,7 +8,7 @@ import secrets
 import signal
 import socket
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from operator import attrgetter
@@ -24,6 +24,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
+from live_bridge.deployment.protections import PROTECTIONS, protection_warnings, record_protections
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
@@ -85,8 +86,10 @@ class Node:
         read_settings: Callable[[], NodeSettings],
         market_reason: str = "as set",
         pending_join: "PendingJoin | None" = None,
+        given_keys: Callable[[], Container[str]] = frozenset,
     ) -> None:
-        """Take the settings and the function that reads them again on SIGHUP."""
+        """Take the settings, the function that reads them again on SIGHUP, and one that returns the keys that the owner has set."""
+        self._given_keys = given_keys
         self.settings = settings
         self._read_settings = read_settings
         self._market = {"market": settings.market, "market_reason": market_reason}
@@ -315,10 +318,29 @@ class Node:
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
             raise UserError(f"listen: {host}:{port}: cannot be used: {reason}; choose another") from None
-        if self.settings.is_closed_to_peers and self.api_keys is None:
-            LOG.warning("listen: anybody who reaches port %d can use the engines; `live_bridge keys add` makes API keys", port)
-        host = f"[{host}]" if ":" in host else host
+        self._port = port
+        self._warn_of_lost_protections(self.settings)
+        host = f"[{host}]" if ":" in host else host or "0.0.0.0"  # noqa: S104 - only its name
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
+
+    def _warn_of_lost_protections(self, settings: NodeSettings) -> None:
+        warnings = protection_warnings(settings, self._port)
+        problems = self.node_status.problems
+        for key in (*PROTECTIONS, "listen"):
+            subject = f"protection {key}"
+            if key not in warnings:
+                problems.clear(subject)
+            elif not problems.text_of(subject):
+                LOG.warning(warnings[key].text)
+                problems.show(subject, warnings[key].text, check=warnings[key].check, is_warning=True)
+
+    def _remember(self, settings: NodeSettings) -> None:
+        """Store what the next start compares its settings with. A start that fails stores nothing."""
+        try:
+            record_protections(settings, self._given_keys())
+            self.fleet.save_description()
+        except (OSError, ConfigError) as error:
+            LOG.warning("the next start may not know this run's market and protections", extra={"reason": str(error)})
 
     def _local_parts(self) -> LocalParts:
         return LocalParts(
@@ -376,6 +398,7 @@ class Node:
         ]
         if silence_s := self.settings.api.max_silence_s:
             rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
+        self._remember(self.settings)
         parts = start_rounds(self.runner, rounds, self._failed)
         self._start_deciding()
         if self._pending_join:
@@ -460,6 +483,8 @@ class Node:
             self.policy_runner.take(deployment.policy, settings.decision_interval_s)
             self._deploy(deployment)
             self._start_deciding()
+        self._warn_of_lost_protections(settings)
+        self._remember(settings)
         await self._warn_of_unused_limits()
         keys = ", ".join(waiting)
         advice = f"; restart the node to apply {keys}" if keys else ""

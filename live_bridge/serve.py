@@ -169,7 +169,7 @@ def _build_node(args: argparse.Namespace) -> "Node":
     from live_bridge.node import Node
 
     market = node_market(merged_settings(args.config, overrides(args)), given_keys(args.config, overrides(args)))
-    node = Node(settings, settings_reader(args), market.reason, pending)
+    node = Node(settings, settings_reader(args), market.reason, pending, partial(given_keys, args.config, overrides(args)))
     prepare_data_dir(settings, Path(settings.data_dir))  # and the log, since loading the policy may warn
     _keep_terms(settings, market)
     if pending is None:

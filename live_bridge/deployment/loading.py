@@ -1,6 +1,8 @@
 """Loads all that a node's settings name, without putting it in force. A start, a reload and `doctor` share this code."""
 
-from dataclasses import asdict, dataclass
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +32,7 @@ class Deployment:
     warnings: list[str]
     sources: dict[Path, bytes]  # the operator's code, as it was loaded
     standby: Standby | None = None  # None = the policy never hands over
+    tls_digests: dict[str, bytes] = field(default_factory=dict)  # of the files that only a start loads, by full key
 
     @property
     def role(self) -> str:
@@ -96,7 +99,17 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
         warnings=warnings,
         sources=read_sources(),
         standby=standby,
+        tls_digests=_tls_digests(settings),
     )
+
+
+def _tls_digests(settings: NodeSettings) -> dict[str, bytes]:
+    digests = {}
+    for key, file in asdict(settings.tls).items():
+        if file:
+            with suppress(OSError):  # a start reports it, and to a reload it is a change
+                digests[f"tls.{key}"] = sha256(Path(file).read_bytes()).digest()
+    return digests
 
 
 def _is_alone(settings: NodeSettings) -> bool:

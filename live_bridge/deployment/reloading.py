@@ -25,4 +25,6 @@ def reload_deployment(initial: Deployment, read_settings: Callable[[], NodeSetti
     for one in settings.per_engine():  # files that an engine needs
         engine_profile(one.engine)
         engine_key(one)
-    return load_deployment(settings, seed), [*filter(None, needs_restart(initial.settings, fresh).split(", "))]
+    deployment = load_deployment(settings, seed)
+    rewritten = [key for key, digest in initial.tls_digests.items() if deployment.tls_digests.get(key) != digest]
+    return deployment, [*filter(None, needs_restart(initial.settings, fresh).split(", ")), *rewritten]

@@ -3,8 +3,9 @@
 import json
 import os
 import shlex
+import sqlite3
 from collections.abc import Container, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -26,6 +27,7 @@ from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, MISS_W
 from wwwserve.agents.policies.training_terms import Training, read_terms
 from wwwserve.conf import ConfigError, flatten
 from wwwserve.conf.market_choice import MarketChoice
+from wwwserve.conf.validation import warn_once
 from wwwserve.games import DISPATCH, ELASTIC, OPEN
 from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
@@ -63,16 +65,17 @@ def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
     listed = [one.engine for one in settings.per_engine()]
     are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
     folder, default = Path(settings.data_dir), defaults()["market"]
-    founds_network = settings.members.address is not None and "market" not in chosen and not _stored_market(folder, default)
+    kept = None if "market" in chosen else _stored_market(folder, default, is_public=settings.members.address is not None)
+    founds_network = settings.members.address is not None and "market" not in chosen and not kept
     is_card_required = settings.capacity.as_trained or founds_network
     card = _card_of(settings.policy, is_required=is_card_required) if "policy" in chosen else None
     training = card.training or card.fleet_training if card else None
     if card and settings.capacity.as_trained and "market" not in chosen:
-        stored = _market_of_ledger(folder, default)
+        stored = _market_of_ledger(folder, kept, default)
         if stored and training and not _needs_stored_market(settings, stored, training, is_fleet=not card.training):
             stored = None
     else:
-        stored = _stored_market(folder, default)
+        stored = kept
     return node_setup(
         card,
         given,
@@ -100,30 +103,62 @@ def _with_setup(settings: NodeSettings, setup: Setup) -> NodeSettings:
         raise ConfigError(f"{AS_TRAINED}: {source}: {error}; set that key yourself") from None
 
 
-def _stored_market(folder: Path, default: str) -> str | None:
+def _stored_market(folder: Path, default: str, *, is_public: bool) -> str | None:
+    """Return the market of the folder's network, card or last run. Only a ledger binds a new invite-only network to the last."""
     if os.access(folder / NETWORK_FILE, os.F_OK):
         return str(folder / TERMS_FILE)
-    if os.access(folder / "node.key", os.F_OK) and not os.access(folder / QUOTES_MARK, os.F_OK):
-        return "wwwserve"
-    if os.access(folder / "node.key", os.F_OK) and os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
+    has_key, has_ledger = os.access(folder / "node.key", os.F_OK), os.access(folder / "ledger.key", os.F_OK)
+    is_before_quotes = has_key and not os.access(folder / QUOTES_MARK, os.F_OK)
+    if has_key and not is_before_quotes and os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
         return str(folder / TRAINED_TERMS_FILE)
-    return default if os.access(folder / "ledger.key", os.F_OK) else None  # a ledger keeps its terms
+    last = _last_market(folder, default)
+    if last and (has_ledger or is_before_quotes or (last != default and not is_public)):
+        return last
+    usual = "wwwserve" if is_before_quotes else default
+    if has_ledger:
+        return _market_of_genesis(folder, usual)
+    return usual if is_before_quotes else None
 
 
-def _market_of_ledger(folder: Path, default: str) -> str | None:
+def _last_market(folder: Path, default: str) -> str | None:
+    try:
+        last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
+        read_terms(last)
+    except ConfigError as error:
+        warn_once(f"market: {folder} last ran with market={last}, which cannot be read ({error}); restore it, or set `market`")
+        return None
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return None
+    return last
+
+
+def _market_of_genesis(folder: Path, usual: str) -> str:
+    """Return a market with which the ledger opens, for a folder or a backup that does not describe its last run."""
+    from live_bridge.identity import KEY_BYTES, Identity
+    from live_bridge.ledger.chain import ChainError, make_genesis, read_genesis, same_ledger
+
+    try:
+        with closing(sqlite3.connect(f"{(folder / 'ledger.sqlite').absolute().as_uri()}?mode=rw", uri=True)) as database:
+            genesis = read_genesis(database.execute("SELECT body FROM journal WHERE place = 0").fetchone()[0])
+    except (sqlite3.Error, ChainError, TypeError):  # opening the ledger reports it
+        return usual
+    for name in (usual, OPEN.market, ELASTIC.market, "wwwserve"):
+        wanted = make_genesis(Identity(bytes(KEY_BYTES)), genesis.network, read_terms(name), 0.0, 1.0)
+        with suppress(ChainError):
+            same_ledger(genesis, wanted._replace(public=genesis.public, speed_micro=genesis.speed_micro))
+            if name != usual:
+                warn_once(f"market: using market={name}, whose terms the ledger in {folder} has; set `market` if it had another")
+            return name
+    return usual
+
+
+def _market_of_ledger(folder: Path, stored: str | None, default: str) -> str | None:
     """Return the market to which a folder is bound. If that is not recorded, the ledger refuses other terms when it opens."""
-    stored = _stored_market(folder, default)
     if os.access(folder / NETWORK_FILE, os.F_OK):
         return stored
     if not os.access(folder / "ledger.key", os.F_OK):
         return None
-    if stored == str(folder / TRAINED_TERMS_FILE):
-        return stored
-    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, ConfigError):
-        last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
-        read_terms(last)
-        return last
-    return None if stored == default else stored
+    return None if stored == default and not _last_market(folder, default) else stored
 
 
 class StoredTermsError(ConfigError):

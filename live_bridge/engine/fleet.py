@@ -39,6 +39,7 @@ from wwwserve.agents.policies.serving_setup import MISS_COST
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
+from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import NONE
 from wwwserve.reserve_model import FALLBACK, FORMULA
 
@@ -71,6 +72,7 @@ class EngineManager:
         node.status.handover.engine_names = lambda: {engine.monitor.index: engine.settings.label for engine in self.engines}
         self._told: dict[int, on.EngineConfigured] = {}
         self._learners: dict[EngineController, ProfileLearner] = {}
+        self._profiles: dict[EngineController, EngineProfile] = {}  # as each engine was added; a reload changes none
         self._alias_errors: list[str] = []
         self._bill = Bill()
         self._is_open = False
@@ -142,6 +144,7 @@ class EngineManager:
         exits.push_async_callback(engine.close)
         self.engines.append(engine)
         self._exits[engine] = exits
+        self._profiles[engine] = engine_profile(settings.engine)
         saved = self._state_file.entry(settings.engine)
         engine.start_s = saved.get("start_s", 0.0)
         engine.is_stopped_by_node = saved.get("is_stopped_by_node", False)
@@ -236,6 +239,8 @@ class EngineManager:
         for engine, settings in kept.items():
             applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
             waiting += _differences(applied, settings.engine)
+            if applied.profile == settings.engine.profile and engine_profile(applied) != self._profiles[engine]:
+                waiting.append(f"{_prefix(applied)}.profile")
             engine.configure(applied)
         added = [await self._add(settings) for settings in new]
         await asyncio.gather(*(engine.probe() for engine in added))
@@ -244,6 +249,7 @@ class EngineManager:
         for engine in leaving:
             self.engines.remove(engine)
             self._learners.pop(engine, None)
+            del self._profiles[engine]
             self._node.spawn(self._remove(engine))
         self._run(added, fresh)
         await read_models()
@@ -327,6 +333,9 @@ class EngineManager:
         self._state_file.save(self.engines)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
+        self.save_description()
+
+    def save_description(self) -> None:
         self._description.save()
 
     def _report_hits(self) -> None:
@@ -463,6 +472,9 @@ def _describe_error(engine: EngineController) -> str:
     return f"engine {engine.settings.name}: {reason}" if engine.settings.name else reason
 
 
+def _prefix(engine: EngineSettings) -> str:
+    return f"engines[{engine.label}]" if engine.name else "engine"
+
+
 def _differences(old: EngineSettings, new: EngineSettings) -> list[str]:
-    prefix = f"engines[{old.label}]" if new.name else "engine"
-    return [f"{prefix}.{key}" for key, value in asdict(new).items() if value != getattr(old, key)]
+    return [f"{_prefix(old)}.{key}" for key, value in asdict(new).items() if value != getattr(old, key)]

@@ -18,6 +18,7 @@ from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
 from live_bridge.config import NETWORK_FILE, EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
 from live_bridge.deployment.loading import load_deployment
+from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import node_settings
 from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
@@ -111,9 +112,13 @@ async def examine(settings: NodeSettings) -> int:
 
 def node_url(settings: NodeSettings) -> str:
     """Return the URL of a node for programs on its host."""
+    host, port = settings.address()
+    if settings.listens_everywhere:
+        host = "::1" if ":" in host and "ffff" not in host.lower() else "127.0.0.1"
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     if settings.tls.cert_file:  # a certificate is for a name
-        return settings.advertise or f"https://{settings.listen}"
-    return f"http://{settings.listen}".replace("//0.0.0.0", "//127.0.0.1").replace("//[::]", "//[::1]")
+        return settings.advertise or f"https://{address}"
+    return f"http://{address}"
 
 
 def _check_sharing(host: hardware.Hardware, gpu: hardware.Gpu, engines: list[EngineSettings]) -> None:
@@ -271,7 +276,11 @@ class Doctor:
             raise UserError(fault)
 
     def reported_warnings(self, check: str) -> list[str]:
-        problems = (self._status or {}).get("problems", ())
+        """Return the warnings of the running node, or else those of a start with these settings."""
+        if self._status is None:
+            warnings = protection_warnings(self._settings, self._settings.address()[1])
+            return [warning.text for warning in warnings.values() if warning.check == check]
+        problems = self._status.get("problems", ())
         return [problem["text"] for problem in problems if problem["check"] == check and problem["is_warning"]]
 
     @property
