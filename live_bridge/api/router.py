@@ -222,7 +222,9 @@ class Router:
         node = self._node
         if node.status.draining:
             send_error(response, 503, "this node is shutting down", "draining")
-        elif not any(engine.alive if engine.is_in_service else self._can_wait(engine.index) for engine in self._engines.monitors):
+        elif not any(
+            engine.is_ready if engine.is_in_service else self._can_wait(engine.index) for engine in self._engines.monitors
+        ):
             send_error(response, 503, self._why_not_ready(), "engine_down")
         else:
             response.send(200, JSON, orjson.dumps({"ready": True, "id": node.identity.id, "address": address}))

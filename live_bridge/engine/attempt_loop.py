@@ -56,7 +56,7 @@ class AttemptLoop:
     async def _probe_replicas(self) -> None:
         """Keep a request that is suspected of a crash from engines that are down already.
 
-        A proxy answers alike if its engine was gone and if the request has crashed it, so only a probe beforehand tells these apart.
+        A proxy answers alike if its engine was gone and if the request has crashed it, so only an earlier probe tells.
         """
         if any(one.may_have_crashed and (one.is_alive is False or not one.status) for one in self.job.attempts):
             await asyncio.gather(*(self.pool.monitors[index].is_cut_off() for index in self.candidates().running))

@@ -25,8 +25,8 @@ NO_RETRY = b"x-should-retry", b"false"
 """OpenAI's and Anthropic's clients obey this header, and so does a buyer."""
 REQUEST_FAULT = b"x-request-fault", b"true"
 """By this header, a seller says that its engine fails this request, and serves a canary."""
-ENGINE_STOPPED = b"x-engine-stopped", b"true"
-"""By this header, a seller says that its engines have aborted a request or never got it, so it has crashed none."""
+ENGINE_STOPPED = "engine_stopped"
+"""By this code of an error frame, a seller says that its engines have aborted a request or never got it, so it has crashed none."""
 _API_ERROR = re.compile(rb'\s*\{.*"(?:error|detail)"', re.DOTALL)
 Executor = int | str
 """The index of an own engine, or the id of a peer."""

@@ -14,7 +14,16 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.client import MOST_BODY, EngineClient
 from live_bridge.execution.aborts import AnswerAborted
 from live_bridge.execution.answer_events import AnswerError, check_whole
-from live_bridge.execution.attempt import NO_RETRY, REQUEST_FAULT, SUCCESS, Attempt, Failure, WholeResponse, failure_of
+from live_bridge.execution.attempt import (
+    ENGINE_STOPPED,
+    NO_RETRY,
+    REQUEST_FAULT,
+    SUCCESS,
+    Attempt,
+    Failure,
+    WholeResponse,
+    failure_of,
+)
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
 from live_bridge.execution.job import (
@@ -510,12 +519,14 @@ class PeerResponse:
                 for frame in self._decoder.feed(chunk):
                     if isinstance(frame, ErrorFrame):
                         self.claimed = frame.tokens
+                        self._attempt.is_aborted = frame.code == ENGINE_STOPPED
                         await self.cut(frame.code, frame.code)
                         return
                     await self._take(frame)
             self._decoder.finish()
             await self._end()
         except (FrameError, AnswerAborted) as error:
+            self._attempt.is_aborted = isinstance(error, AnswerAborted)
             await self.cut("executor_failed", str(error))
         except AnswerError as error:
             assert self._head

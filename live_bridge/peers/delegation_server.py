@@ -16,7 +16,15 @@ from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.client import ASK_USAGE, EngineClient
 from live_bridge.engine.failover import Failover
 from live_bridge.engine.scheduled_loop import ScheduledLoop
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, REQUEST_FAULT, SUCCESS
+from live_bridge.execution.attempt import (
+    CANCELLED,
+    ENGINE_STOPPED,
+    FAILED_BEFORE_OUTPUT,
+    INTERRUPTED,
+    NO_RETRY,
+    REQUEST_FAULT,
+    SUCCESS,
+)
 from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Encoder, is_header
 from live_bridge.execution.job import ABANDONED_STARTS, NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
@@ -33,7 +41,7 @@ from live_bridge.execution.request import (
     whole_number,
     with_fields,
 )
-from live_bridge.execution.retry import best_error, final_response
+from live_bridge.execution.retry import best_error, final_response, were_engines_stopped
 from live_bridge.execution.sizes import PromptScale
 from live_bridge.execution.writers import EVENTS, KEEP_ALIVE, is_streamed
 from live_bridge.http.server import Response
@@ -614,7 +622,7 @@ async def _send_error(job: InFlightRequest, sink: FrameWriter) -> None:
     if error.response or NO_RETRY in headers:
         await sink.whole(status, [*headers, REQUEST_FAULT] if error.is_request_fault else headers, body)
     else:
-        await sink.cut("executor_failed", 0)
+        await sink.cut(ENGINE_STOPPED if were_engines_stopped(job.attempts) else "executor_failed", 0)
 
 
 def offer_of(message: SignedRequest) -> Offer | None:
