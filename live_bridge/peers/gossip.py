@@ -485,9 +485,10 @@ def load_known_peers(data_dir: Path) -> list[str]:
 
 
 def shown(models: Mapping[str, int]) -> dict[str, int]:
-    """Return as many models as fit into a record."""
+    """Return as many models as fit into a record. An adapter's `BASE:ADAPTER` comes before its bare name."""
     out: dict[str, int] = {}
-    for name, context in models.items():
+    bare = {lora for base, _, lora in (name.partition(":") for name in models) if base in models}
+    for name, context in sorted(models.items(), key=lambda model: model[0] in bare):
         if len(name) <= LONGEST_MODEL and sum(map(len, out)) + len(name) <= MODELS_CHARACTERS and len(out) < MOST_MODELS:
             out[name] = context
     return out

@@ -230,6 +230,12 @@ def test_models_that_fit_are_all_told() -> None:
     assert shown({}) == {}
 
 
+def test_the_names_that_apply_adapters_are_announced_before_their_bare_names() -> None:
+    loras = [f"lora{k}" for k in range(30)]
+    usable = [*(f"base:{lora}" for lora in loras), "alias"]
+    assert list(shown(dict.fromkeys(["base", *loras, *usable], 0))) == ["base", *usable]
+
+
 # -- accounts
 
 
