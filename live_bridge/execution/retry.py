@@ -137,6 +137,8 @@ def _after_engine(attempts: Sequence[Attempt], request: RequestTraits, candidate
 
 def _after_last_replica(attempts: Sequence[Attempt], candidates: Candidates, budget: RetryBudget) -> Step:
     last = attempts[-1]
+    if last.is_aborted and candidates.can_reroute and _has_run_left(attempts, budget):
+        return Step(Action.REROUTE)  # a stop aborts more requests at once than the budget holds
     if _may_run_again(attempts, candidates, budget):
         return Step(Action.REROUTE, uses_budget=True)
     if budget.max_runs == 1 or any(one.peer for one in attempts):

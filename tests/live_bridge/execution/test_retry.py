@@ -29,7 +29,15 @@ LINK = RequestTraits(uses_optional_feature=True, has_remote_media=True)
 BUSY = failed(0, Failure.BUSY)
 UNREACHABLE = failed(0, Failure.UNREACHABLE, is_alive=False)
 DROPPED = failed(0, Failure.DROPPED)
+ABORTS = [failed(k, 0, is_aborted=True) for k in range(5)]
 ROWS = {
+    "five replicas abort": (ABORTS, PLAIN, REPLICA, Action.TRY_REPLICA),
+    "an abort and a crash": ([ABORTS[0], failed(1, 0, is_alive=False)], PLAIN, REPLICA, Action.TRY_REPLICA),
+    "an abort between two crashes": ([failed(7, 0), ABORTS[0], failed(8, 0)], PLAIN, REPLICA, Action.FINISH),
+    "an abort beside a released replica": (ABORTS[:1], PLAIN, RELEASED, Action.START_REPLICA),
+    "all replicas abort": (ABORTS[:2], PLAIN, ALONE, Action.REROUTE),
+    "an engine that always aborts": (ABORTS[:1] * 5, PLAIN, ALONE, Action.FINISH),
+    "two sellers abort": ([failed(name, 0, is_aborted=True) for name in ("ann", "bob")], PLAIN, ONLY_PEERS, Action.REROUTE),
     "a full queue": ([BUSY] * 9, PLAIN, ALONE, Action.WAIT),
     "more choices than the queue holds": ([BUSY] * 4, RequestTraits(has_several_choices=True), ALONE, Action.FINISH),
     "a dropped stream": ([DROPPED], PLAIN, REPLICA, Action.REPEAT),
@@ -91,6 +99,15 @@ def test_the_budget_limits_retries_only_while_all_executors_fail(executor, candi
     assert next_step(lost, PLAIN, overloaded, spent_budget()).action is not Action.FINISH
     assert next_step(error, PLAIN, overloaded, spent_budget()).action is Action.FINISH
     assert next_step(error, PLAIN, overloaded, RetryBudget()).uses_budget
+
+
+@pytest.mark.parametrize("candidates", [ALONE, replace(REPLICA, healthy=[])])
+def test_an_abort_needs_no_budget(candidates):
+    assert next_step(ABORTS[:1], PLAIN, candidates, spent_budget()).action in (Action.REROUTE, Action.TRY_REPLICA)
+
+
+def test_an_owner_who_allows_no_retry_gets_none_after_an_abort():
+    assert next_step(ABORTS[:1], PLAIN, ALONE, RetryBudget(1)).action is Action.FINISH
 
 
 def test_an_engine_is_probed_before_the_budget_fails_its_work():

@@ -1,0 +1,166 @@
+"""Replicas that stop together, drain or fill up: what their node concludes about the request, about them, and about itself."""
+
+import asyncio
+import json
+
+import pytest
+
+from live_bridge.engine.shared_probe import SharedProbe
+from live_bridge.execution.aborts import is_drain_error
+from tests.live_bridge.api.sites import CHAT, buyer_and_seller, site, until
+from tests.live_bridge.real_nodes import status
+
+SHUTDOWN = "cannot schedule new futures after shutdown"
+DRAINING = status(500, json.dumps({"error": {"message": SHUTDOWN, "code": 500}}).encode())
+ABORTING = status(200, b'{"choices": [{"index": 0, "finish_reason": "abort"}]}')
+BROKEN = status(500, b'{"error": {"message": "out of order"}}')
+NO_UPSTREAM = status(502, b"Bad Gateway")
+PATHS = CHAT, "/invocations"  # the second skips the scheduler
+OFTEN = {"engine.metrics_interval_s": 0.05}
+NEVER = {"engine.metrics_interval_s": 60}
+
+
+async def ask(own, path=CHAT):
+    """Return the status, and the header x-should-retry."""
+    body = json.dumps({"model": "m", "user": "ann", "messages": [{"role": "user", "content": "hi"}], "max_tokens": 9}).encode()
+    with await own.client.request("POST", own.url + path, [(b"x-api-key", b"ample")], body) as reply:
+        await reply.body(1 << 20)
+        return reply.status, reply.header(b"x-should-retry")
+
+
+async def readiness(own):
+    with await own.client.request("GET", f"{own.url}/ready") as reply:
+        return reply.status
+
+
+def fail_first(own, *scripts):
+    """Let whichever engines get the next requests answer by these scripts."""
+    left = list(scripts)
+
+    async def answer(request, response):
+        await (left.pop(0) if left else own.answer)(request, response)
+
+    for engine in own.engines:
+        engine.script = answer
+
+
+@pytest.mark.parametrize("path", PATHS)
+@pytest.mark.parametrize("script", [ABORTING, DRAINING], ids=["abort", "drain"])
+async def test_the_third_replica_serves_what_two_stopping_ones_have_not(tmp_path, path, script):
+    async with site(tmp_path, 3) as own:
+        fail_first(own, script, script)
+        assert await ask(own, path) == (200, None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("script", [ABORTING, DRAINING], ids=["abort", "drain"])
+async def test_a_buyer_does_not_blame_a_request_for_its_sellers_stop(tmp_path, script):
+    async with buyer_and_seller(tmp_path, 1) as (buyer, seller):
+        fail_first(seller, script)
+        await ask(buyer)
+        assert buyer.job.attempts[0].is_aborted
+
+
+@pytest.mark.parametrize("path", PATHS)
+async def test_a_request_is_not_blamed_for_replicas_that_were_down_behind_their_proxies(tmp_path, path):
+    async with site(tmp_path, 4, **NEVER) as own:
+        serve = own.answer
+
+        async def stop_three(request, response):
+            first = own.engines[own.job.engine]
+            *others, last = (engine for engine in own.engines if engine is not first)
+            last.script = serve
+            for engine in first, *others:
+                engine._server._handler = NO_UPSTREAM
+            await NO_UPSTREAM(request, response)
+
+        fail_first(own, stop_three)
+        assert await ask(own, path) == (200, None)
+        assert len(own.job.attempts) == 2
+
+
+@pytest.mark.promise("R5")
+@pytest.mark.parametrize("path", PATHS)
+async def test_a_request_crashes_only_two_replicas_behind_proxies(tmp_path, path):
+    async with site(tmp_path, 3, **NEVER) as own:
+
+        async def crash(request, response):
+            own.engines[own.job.engine]._server._handler = NO_UPSTREAM
+            await NO_UPSTREAM(request, response)
+
+        fail_first(own, crash, crash, crash)
+        assert await ask(own, path) == (502, b"false")
+        assert len(own.job.attempts) == 2
+
+
+async def test_a_draining_engine_finishes_its_requests_and_gets_new_ones_only_once_it_is_back(tmp_path):
+    async with site(tmp_path, 2, **OFTEN) as own:
+        pool, has_begun, may_end = own.node.engines, asyncio.Event(), asyncio.Event()
+
+        async def slow(request, response):
+            has_begun.set()
+            await may_end.wait()
+            await own.answer(request, response)
+
+        fail_first(own, slow)
+        running = asyncio.create_task(ask(own))
+        await has_begun.wait()
+        job = own.job
+        engine, monitor = own.engines[job.engine], pool.monitors[job.engine]
+        engine.script = DRAINING
+        while monitor.alive:
+            assert {one for one, _ in await asyncio.gather(*(ask(own, PATHS[1]) for _ in range(4)))} == {200}
+        await monitor.poll()
+        pool.rescue(elsewhere=True)
+        for path in PATHS:
+            assert (await ask(own, path), len(own.job.attempts)) == ((200, None), 1)
+        may_end.set()
+        assert (await running, len(job.attempts), await readiness(own)) == ((200, None), 1, 200)
+        engine.script = own.answer
+        await until(lambda: monitor.alive)
+
+
+@pytest.mark.parametrize("script", [DRAINING, BROKEN, ABORTING], ids=["drain", "error", "abort"])
+async def test_a_node_is_not_ready_while_its_engine_passes_probes_and_serves_nobody(tmp_path, script):
+    async with site(tmp_path, **OFTEN) as own:
+        monitor = own.node.engines.first
+        await ask(own)
+        own.engines[0].script = script
+        await ask(own, PATHS[1])
+        await monitor.poll()
+        assert await readiness(own) == 503
+        own.engines[0].script = own.answer
+        await until(lambda: monitor.is_ready)
+        assert (await readiness(own), await ask(own)) == (200, (200, None))
+
+
+async def test_a_broken_route_leaves_a_node_ready(tmp_path):
+    async with site(tmp_path) as own:
+        await ask(own)
+        own.engines[0].script = lambda request, response: (own.answer if request.path == CHAT else BROKEN)(request, response)
+        assert (await ask(own, PATHS[1]))[0] == 500
+        await own.node.engines.poll()
+        assert await readiness(own) == 200
+
+
+def test_an_error_that_quotes_a_request_is_no_drain():
+    quoted = json.dumps({"message": SHUTDOWN})
+    assert not is_drain_error(500, json.dumps({"error": {"message": f"cannot fetch {quoted}"}}).encode())
+
+
+async def test_callers_share_a_probe_that_begins_after_their_call_and_survives_a_cancelled_one():
+    begun, may_end = [], asyncio.Event()
+
+    async def probe():
+        begun.append(None)
+        await may_end.wait()
+        return len(begun)
+
+    shared = SharedProbe(probe)
+    first = asyncio.create_task(shared())
+    await until(lambda: begun)
+    later = [asyncio.create_task(shared()) for _ in range(30)]
+    await asyncio.sleep(0)
+    later.pop(0).cancel()
+    may_end.set()
+    assert (await first, set(await asyncio.gather(*later))) == (1, {2})
