@@ -112,28 +112,35 @@ def _stored_market(folder: Path, default: str, *, is_public: bool) -> str | None
     if has_key and not is_before_quotes and os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
         return str(folder / TRAINED_TERMS_FILE)
     last = _last_market(folder, default)
-    if last and (has_ledger or is_before_quotes or (last != default and not is_public)):
-        return last
     usual = "wwwserve" if is_before_quotes else default
+    if last and (has_ledger or is_before_quotes or (last != default and not is_public)):
+        try:
+            read_terms(last)
+        except ConfigError as error:
+            text = f"market: {folder} last ran with market={last}, which cannot be read ({error}); restore it, or set `market`"
+            if has_ledger and _market_of_genesis(folder, usual) != usual:
+                raise ConfigError(text) from None
+            warn_once(text)
+        else:
+            return last
     if has_ledger:
-        return _market_of_genesis(folder, usual)
+        market = _market_of_genesis(folder, usual) or usual
+        if market != usual:
+            warn_once(f"market: using market={market}, whose terms the ledger in {folder} has; set `market` if it had another")
+        return market
     return usual if is_before_quotes else None
 
 
 def _last_market(folder: Path, default: str) -> str | None:
     try:
         last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
-        read_terms(last)
-    except ConfigError as error:
-        warn_once(f"market: {folder} last ran with market={last}, which cannot be read ({error}); restore it, or set `market`")
-        return None
     except (OSError, ValueError, LookupError, TypeError, AttributeError):
         return None
     return last
 
 
-def _market_of_genesis(folder: Path, usual: str) -> str:
-    """Return a market with which the ledger opens, for a folder or a backup that does not describe its last run."""
+def _market_of_genesis(folder: Path, usual: str) -> str | None:
+    """Return a shipped market with which the ledger opens, `usual` if possible."""
     from live_bridge.identity import KEY_BYTES, Identity
     from live_bridge.ledger.chain import ChainError, make_genesis, read_genesis, same_ledger
 
@@ -146,10 +153,8 @@ def _market_of_genesis(folder: Path, usual: str) -> str:
         wanted = make_genesis(Identity(bytes(KEY_BYTES)), genesis.network, read_terms(name), 0.0, 1.0)
         with suppress(ChainError):
             same_ledger(genesis, wanted._replace(public=genesis.public, speed_micro=genesis.speed_micro))
-            if name != usual:
-                warn_once(f"market: using market={name}, whose terms the ledger in {folder} has; set `market` if it had another")
             return name
-    return usual
+    return None
 
 
 def _market_of_ledger(folder: Path, stored: str | None, default: str) -> str | None:
@@ -158,7 +163,7 @@ def _market_of_ledger(folder: Path, stored: str | None, default: str) -> str | N
         return stored
     if not os.access(folder / "ledger.key", os.F_OK):
         return None
-    return None if stored == default and not _last_market(folder, default) else stored
+    return None if stored == default and _last_market(folder, default) != default else stored
 
 
 class StoredTermsError(ConfigError):

@@ -233,9 +233,16 @@ def same_ledger(found_there: Genesis, wanted: Genesis) -> None:
     """
     free = {"founded_us", "signature"}
     there, here = found_there._asdict(), wanted._asdict()
-    errors = [f"{key} {there[key]} (now {here[key]})" for key in there if key not in free and there[key] != here[key]]
-    if errors:
-        raise ChainError(f"ledger: was created with {', '.join(errors)}; restore them, or create a new ledger elsewhere")
+    changed = [key for key in there if key not in free and there[key] != here[key]]
+    if changed:
+        errors = ", ".join(f"{key} {there[key]} (now {here[key]})" for key in changed)
+        sources = {
+            "network": f"network={found_there.network}",
+            "speed_micro": f"time_scale={found_there.speed_micro / MICRO:g}",
+            "public": "its own ledger.key",
+        }
+        way_out = " and ".join(dict.fromkeys(sources.get(key, "the `market` of its first start") for key in changed))
+        raise ChainError(f"ledger: was created with {errors}; restore them with {way_out}, or create a new ledger elsewhere")
 
 
 def to_json(entry: ChainEntry) -> dict[str, Any]:

@@ -114,6 +114,20 @@ def test_a_key_that_others_can_read_is_refused_with_the_way_out(tmp_path: Path, 
         load(path)
 
 
+@pytest.mark.linux
+def test_a_volume_that_fs_group_has_opened_is_made_private_again(tmp_path: Path) -> None:
+    key, secret, public = tmp_path / "node.key", tmp_path / "members", tmp_path / "peers"
+    made = load(key)
+    for path, mode in ((key, 0o660), (secret, 0o660), (public, 0o664), (tmp_path, 0o2770)):
+        path.touch()
+        path.chmod(mode)
+    assert load(key).id == made.id
+    assert [stat.S_IMODE(path.stat().st_mode) for path in (key, secret, public)] == [0o600, 0o600, 0o664]
+    key.chmod(0o664)
+    with pytest.raises(IdentityError, match="fsGroupChangePolicy"):
+        load(key)
+
+
 @pytest.mark.parametrize(
     "content", [b"", b"\n", b"00" * 31, b"00" * 33, b"zz" * 32, b"\xff" * 64, b"-----BEGIN PRIVATE KEY-----\n"]
 )

@@ -58,6 +58,7 @@ CHANGES = {
         "released",
     ),
     "name": ({"engine": {"name": "renamed", "launch_args": ["--unused"]}}, "fleet", "released"),
+    "no key": ({"engine": {"api_key_file": None}}, "fleet", "released"),
     "address": ({"engine": {"url": "OTHER", "start_command": [], "stop_command": []}}, "router", "serving"),
     "replica": ({"engine": {"replicas": ["OTHER"]}}, "fleet", "released"),
     "central rule": ({"policy": "hpa"}, None, None),
