@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import Self, cast
 
@@ -427,7 +427,7 @@ class HttpClient:
         secure = parsed.scheme == "https"
         if secure and self._trust is None:
             self._trust = ssl.create_default_context()
-        connect = partial(
+        connect: Callable[[str], Awaitable[tuple[asyncio.Transport, ClientConnection]]] = partial(
             asyncio.get_running_loop().create_connection,
             lambda: ClientConnection(self, route, connect_timeout_s),
             port=parsed.port,
