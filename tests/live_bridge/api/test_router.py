@@ -72,7 +72,7 @@ def test_other_paths_and_methods_are_answered_alike_without_a_ledger(route: str)
 
 @pytest.mark.parametrize("is_paused", [True, False])
 async def test_ready_advises_to_wake_a_sleeping_engine_only_if_it_is_not_paused(is_paused):
-    engine = MagicMock(alive=False, index=0, error="wake it with POST /wake_up")
+    engine = MagicMock(is_ready=False, index=0, error="wake it with POST /wake_up")
     part = MagicMock(monitors=[engine], listed=[engine], **{"status.draining": False})
     part.runner.view.is_paused.return_value = is_paused
     router = Router(part, part, part, part, part, None)
