@@ -76,7 +76,7 @@ class Site:
             status = ROWS[self.row].status
             response.send(status, JSON, json.dumps({"error": {"message": "no", "code": status}}).encode())
             return
-        if self.row == "late":
+        if self.row == "late" and not is_canary:
             self.buyer.job.arrived_s -= 2.0 * SLO_S
         first, rest = events_of(request.path)
         if body.get("stream"):
