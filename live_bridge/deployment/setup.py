@@ -140,12 +140,12 @@ def _last_market(folder: Path, default: str) -> str | None:
 
 
 def _market_of_genesis(folder: Path, usual: str) -> str | None:
-    """Return a shipped market with which the ledger opens, `usual` if possible."""
+    """Return a shipped market with which the ledger opens, `usual` if possible. A writer would merge the log of a killed node."""
     from live_bridge.identity import KEY_BYTES, Identity
     from live_bridge.ledger.chain import ChainError, make_genesis, read_genesis, same_ledger
 
     try:
-        with closing(sqlite3.connect(f"{(folder / 'ledger.sqlite').absolute().as_uri()}?mode=rw", uri=True)) as database:
+        with closing(sqlite3.connect(f"{(folder / 'ledger.sqlite').absolute().as_uri()}?mode=ro", uri=True)) as database:
             genesis = read_genesis(database.execute("SELECT body FROM journal WHERE place = 0").fetchone()[0])
     except (sqlite3.Error, ChainError, TypeError):  # opening the ledger reports it
         return usual

@@ -53,7 +53,7 @@ def test_a_setting_that_implies_another_rate_is_named(overrides, source):
 
 async def rate_after_joining(folder, keeper, rate):
     """A keeper of 0.8.0 has no rate."""
-    node, fleet = Mock(settings=node_settings(None, {"data_dir": str(folder)})), Mock()
+    node, fleet = Mock(settings=node_settings(None, {"data_dir": str(folder), "market": "quotes"})), Mock()
     read_rate = AsyncMock(side_effect=[SignedRate.sign(keeper, rate) if rate else OSError])
     await RateFollower(node, fleet).refresh(Mock(genesis=Mock(public=keeper.public.hex()), read_rate=read_rate))
     node.history.event.assert_not_called()
