@@ -15,6 +15,7 @@ SOON_S = 60.0
 """A limit for faults: however busy the machine is, nothing here takes that long."""
 GET = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n"
 HEAD = b"POST / HTTP/1.1\r\nhost: a\r\n"
+OK = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok"
 CHUNKED = HEAD + b"transfer-encoding: chunked\r\n\r\n"
 
 
@@ -186,3 +187,21 @@ async def request_head(wire: Wire) -> bytes:
         if line.startswith(b"content-length:"):
             await wire.reader.readexactly(int(line.partition(b":")[2]))
     return head
+
+
+def answering(sent, *, end=False):
+    """A backend that answers every request alike, and then ends the connection if it is to."""
+
+    async def talk(wire):
+        while True:
+            await request_head(wire)
+            wire.say(sent)
+            if end:
+                wire.writer.write_eof()
+
+    return talk
+
+
+async def fetch(client, url, method="GET", **words):
+    reply = await client.request(method, url, **words)
+    return reply.status, await reply.body(2**24)

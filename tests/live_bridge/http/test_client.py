@@ -12,28 +12,9 @@ import pytest
 from live_bridge.http.client import AHEAD_BYTES, ClientConnection, HttpClient
 from live_bridge.http.types import ConnectFailed, ConnectionBroken, TimedOut, TooLarge, parse_url
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
-from tests.live_bridge.http.raw_sockets import HOST, backend, chunked, front, request_head, settled, until
+from tests.live_bridge.http.raw_sockets import HOST, OK, answering, backend, chunked, fetch, front, request_head, settled, until
 
-OK = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok"
 STREAM = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"
-
-
-def answering(sent, *, end=False):
-    """A backend that answers every request alike, and then ends the connection if it is to."""
-
-    async def talk(wire):
-        while True:
-            await request_head(wire)
-            wire.say(sent)
-            if end:
-                wire.writer.write_eof()
-
-    return talk
-
-
-async def fetch(client, url, method="GET", **words):
-    reply = await client.request(method, url, **words)
-    return reply.status, await reply.body(2**24)
 
 
 # -- requests

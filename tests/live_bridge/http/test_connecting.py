@@ -14,8 +14,7 @@ from live_bridge.http.connecting import connect_first, resolve
 from live_bridge.peers import client as peer_client
 from live_bridge.peers.client import AddressError, AddressPolicy
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
-from tests.live_bridge.http.raw_sockets import HOST, backend
-from tests.live_bridge.http.test_client import OK, answering, fetch
+from tests.live_bridge.http.raw_sockets import HOST, OK, answering, backend, fetch
 
 SILENT = "127.0.0.2"
 both_loops = pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
