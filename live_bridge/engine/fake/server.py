@@ -5,6 +5,7 @@
 
 import argparse
 import asyncio
+import contextlib
 import itertools
 import math
 import signal
@@ -37,7 +38,7 @@ from live_bridge.engine.fake.responses import (
 )
 from live_bridge.event_loop import run_loop
 from live_bridge.execution.conversations import Conversations
-from live_bridge.http.server import HttpServer, Response
+from live_bridge.http.server import DRAIN_POLL_S, HttpServer, Response
 from live_bridge.http.types import JSON, Headers, Limits, Request
 from wwwserve.conf import load, validate
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -46,7 +47,10 @@ from wwwserve.market.profile import EngineProfile
 EVENTS: Headers = [(b"content-type", b"text/event-stream; charset=utf-8")]
 TEXT: Headers = [(b"content-type", b"text/plain; version=0.0.4; charset=utf-8")]
 FAILURE = BadRequest(500, "EngineCore encountered an issue. See stack trace (above) for the root cause.")
+SHUTTING_DOWN = BadRequest(500, "cannot schedule new futures after shutdown")
 DRAIN_S = 5.0
+FLUSH_S = 0.5
+"""Time for the last bytes of finished answers to leave, after a drain."""
 SPREAD = 0.8
 """Standard deviation of the logarithm of an answer's length; an estimate between chats (about 1) and summaries (about 0.5)."""
 
@@ -88,6 +92,8 @@ class FakeEngineServer:
         self._clock, self._wake_s = clock, wake_s
         self._awake = asyncio.Event()
         self._awake.set()
+        self._is_draining = False
+        self._open_answers = 0
         self._answers = itertools.count()
         self._began_s = int(time.time())
         self._routes = {
@@ -117,6 +123,14 @@ class FakeEngineServer:
             await route(request, response)
         except BadRequest as refused:
             response.send(refused.status, JSON, refused.body())
+
+    async def drain(self, timeout_s: float) -> None:
+        """Refuse new requests, and wait for the running ones. Probes still pass, as under vLLM's --shutdown-timeout."""
+        self._is_draining = True
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self._open_answers:
+                    await asyncio.sleep(DRAIN_POLL_S)
 
     async def _health(self, request: Request, response: Response) -> None:
         response.send(200, [], b"")
@@ -173,6 +187,8 @@ class FakeEngineServer:
     async def _answer(
         self, asked: CompletionRequest, request: Request, response: Response, kind: type[ResponseFormat] = ResponseFormat
     ) -> None:
+        if self._is_draining:
+            raise SHUTTING_DOWN
         self._check_model(asked)
         sizes = [self._size(asked, prompt) for prompt in asked.prompts for _ in range(asked.choices)]
         number = next(self._answers)
@@ -190,6 +206,7 @@ class FakeEngineServer:
         if fails_at == math.inf:  # a failure may come behind any token
             ticket.interval = self._interval
         usage = usage_of(sum(asked.prompts), sum(size.output for size in sizes))
+        self._open_answers += 1
         try:
             if asked.stream:
                 response.start(200, EVENTS)
@@ -207,6 +224,7 @@ class FakeEngineServer:
                 ]
                 response.send(200, JSON, form.whole(texts, [reason_of(job) for job in ticket.jobs], usage))
         finally:
+            self._open_answers -= 1
             self.engine.abort(ticket)
 
     def _size(self, asked: CompletionRequest, prompt: int) -> Size:
@@ -349,6 +367,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--stream-interval", type=int, default=1, help="tokens per stream event (default: %(default)s)")
     parser.add_argument("--fail-rate", type=float, default=0.0, help="share of answers that end in an error (default: %(default)s)")
+    parser.add_argument(
+        "--shutdown-timeout",
+        type=float,
+        metavar="S",
+        help="after SIGTERM, refuse new requests and finish running ones for up to S seconds, as vLLM does "
+        f"(default: close the port, and finish them for up to {DRAIN_S:g} s)",
+    )
 
 
 def run(args: argparse.Namespace) -> int:
@@ -363,11 +388,11 @@ def run(args: argparse.Namespace) -> int:
         args.stream_interval,
         args.fail_rate,
     )
-    run_loop(_serve(fake, args.host, args.port))
+    run_loop(_serve(fake, args.host, args.port, args.shutdown_timeout))
     return 0
 
 
-async def _serve(fake: FakeEngineServer, host: str, port: int) -> None:
+async def _serve(fake: FakeEngineServer, host: str, port: int, shutdown_timeout_s: float | None) -> None:
     server = HttpServer(fake.handle, Limits(header_timeout_s=60.0, max_connections=32768))  # vLLM has neither limit
     bound = await server.listen(host, port)
     sys.stdout.write(f"{fake.model} at http://{host}:{bound}\n")
@@ -376,5 +401,9 @@ async def _serve(fake: FakeEngineServer, host: str, port: int) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     await stop.wait()
-    await server.drain(DRAIN_S)
+    if shutdown_timeout_s is None:
+        await server.drain(DRAIN_S)
+    else:
+        await fake.drain(shutdown_timeout_s)
+        await server.drain(FLUSH_S)
     fake.engine.close()

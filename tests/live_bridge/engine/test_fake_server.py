@@ -13,6 +13,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.engine.metrics import read
+from live_bridge.execution.aborts import is_drain_error
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import JSON
@@ -448,3 +449,16 @@ def test_model_names_are_escaped_in_metrics() -> None:
         assert math.isclose(fake.engine.load().usage, 0.0)
 
     asyncio.run(main())
+
+
+async def test_a_drain_finishes_running_requests_refuses_new_ones_as_vllm_does_and_passes_probes():
+    async with up(time_scale=10.0) as one:
+        running = asyncio.create_task(one.stream("/v1/completions", prompt="hi", max_tokens=200, ignore_eos=True))
+        await until(lambda: one.fake.engine.load().running)
+        await one.fake.drain(0.0)  # returns at its timeout
+        status, refusal = await one.post("/v1/completions", prompt="hi")
+        assert is_drain_error(status, json.dumps(refusal).encode())
+        await one.get("/health")
+        await one.fake.drain(60.0)
+        assert one.fake.engine.totals.finished == 1
+        assert (await running)[-2]["choices"][0]["finish_reason"] == "length"
