@@ -3,7 +3,7 @@
 SHELL := /bin/bash -euo pipefail
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help dev train evaluate suite results up test test-long test-nodes test-rest test-e2e test-e2e-nodes test-e2e-rest test-slow test-live test-adapters test-deploy test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint types format docs site lock clean
+.PHONY: help dev train evaluate suite results up test test-long test-nodes test-rest test-e2e test-e2e-nodes test-e2e-rest test-slow test-live test-adapters test-deploy test-kubernetes test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint types format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -19,7 +19,7 @@ RUN := $(VENV)/bin/python
 # tests run side by side, and each computes on one core; those of live nodes wait most of the time.
 # `--dist loadgroup` runs those that share a browser or a market in one process
 PYTEST := -m pytest --dist worksteal -n
-USUAL := not slow and not live and not adapters and not deploy
+USUAL := not slow and not live and not adapters and not deploy and not kubernetes
 KIND := not e2e and not long
 NODE_WORKERS := 2
 # tests start hundreds of processes: where bytecode is not to be written, each would compile all sources anew
@@ -55,7 +55,7 @@ TRACKED = git grep -lI "" --
 
 help: ## this list
 	@echo "make TARGET [ENV=$(ENV)] [AGENTS=$(AGENTS)] [ARGS='KEY=VALUE ...'] [PYTHON=python3.12] [VENV=$(VENV)]"
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 train: $(VENV)/.live ## train, evaluate against every baseline, export to runs/: python train.py env=ENV agents=AGENTS ARGS
 	$(RUN) train.py env=$(ENV) agents=$(AGENTS) $(ARGS)
@@ -111,6 +111,9 @@ test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its en
 
 test-deploy: $(VENV)/.dev ## the files of deploy/ under real Docker and systemd, in a guest; needs root, and otherwise skips and says why
 	$(RUN) -m pytest tests/deploy -m deploy -v $(ARGS)
+
+test-kubernetes: $(VENV)/.dev ## deploy/kubernetes on a real cluster with mock engines, in a guest; needs root, and otherwise skips and says why
+	$(RUN) -m pytest tests/kubernetes -m kubernetes -v -s $(ARGS)
 
 test-newest: ## `make test` with the newest versions that pyproject.toml allows, and which of them are not the pinned ones
 	rm -rf .venv-newest

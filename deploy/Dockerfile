@@ -1,11 +1,17 @@
 # Image of a node, without torch or numba: docker build -f deploy/Dockerfile -t wwwserve-node .
 # The engine runs in a separate container (deploy/docker-compose.yaml).
-FROM python:3.12-slim
+# With --target kubernetes, the image also has kubectl (deploy/kubernetes).
+FROM python:3.12-slim AS node
 
-RUN useradd --create-home --home-dir /var/lib/wwwserve wwwserve \
+RUN useradd --uid 1000 --create-home --home-dir /var/lib/wwwserve wwwserve \
     && install --directory --owner wwwserve --group wwwserve --mode 700 /var/lib/wwwserve/node
 
 WORKDIR /opt/wwwserve
+# dependencies have their own layer, so that a change of the code rebuilds quickly
+COPY node/pyproject.toml node/
+RUN python -c "import tomllib; p = tomllib.load(open('node/pyproject.toml', 'rb'))['project']; \
+        print(*p['dependencies'], *p['optional-dependencies']['calibrate'], sep='\n')" \
+    | pip install --no-cache-dir -r /dev/stdin
 COPY . .
 RUN pip install --no-cache-dir './node[calibrate]'
 
@@ -14,7 +20,8 @@ RUN ln -s /var/lib/wwwserve/node .live_bridge \
     && ln -s /var/lib/wwwserve/node /wwwserve-data \
     && chgrp -R 0 /var/lib/wwwserve && chmod -R g=u /var/lib/wwwserve
 
-USER wwwserve
+# a number, since Kubernetes cannot verify runAsNonRoot for a name
+USER 1000
 # Docker mounts paths with fewer parts first, so under this name the volume cannot hide what an owner mounts
 VOLUME /wwwserve-data
 EXPOSE 9000
@@ -24,3 +31,10 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \
     CMD ["python", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9000/ready', timeout=2)"]
 
 ENTRYPOINT ["live_bridge"]
+
+FROM node AS kubernetes
+# kubectl supports clusters within one minor version of its own
+COPY --from=registry.k8s.io/kubectl:v1.34.3 /bin/kubectl /usr/local/bin/kubectl
+
+# the default target
+FROM node

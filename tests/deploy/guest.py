@@ -8,10 +8,10 @@ import time
 PATIENCE_S = 90.0
 
 
-def soon(condition):
-    until_s = time.monotonic() + PATIENCE_S
+def soon(condition, patience_s=PATIENCE_S):
+    until_s = time.monotonic() + patience_s
     while not (found := condition()):
-        assert time.monotonic() < until_s, f"still false after {PATIENCE_S:g} s"
+        assert time.monotonic() < until_s, f"still false after {patience_s:g} s"
         time.sleep(0.5)
     return found
 
@@ -24,10 +24,10 @@ def chat(port, tokens=5):
 
 class Guest:
     def __init__(self, init_pid):
-        self._init_pid = init_pid
+        self.init_pid = init_pid
 
     def enter(self, *command):
-        words = ["nsenter", "--all", "--target", self._init_pid, "env", "-i", "PATH=/usr/sbin:/usr/bin", *command]
+        words = ["nsenter", "--all", "--target", self.init_pid, "env", "-i", "PATH=/usr/sbin:/usr/bin", *command]
         return subprocess.run(words, input="", capture_output=True, text=True, check=False)
 
     def attempt(self, script):

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from tests.deploy.boot import IMPORT_BASE_IMAGE, SERVE_WHEELS
 from tests.deploy.guest import chat, soon
 
 pytestmark = pytest.mark.deploy
@@ -18,8 +19,8 @@ FORMER_LAYOUTS = {"0.14.0": "true", "0.15.0": f"ln -s {DATA_FOLDER} {DEFAULT_FOL
 
 @pytest.fixture(scope="module")
 def docker(guest):
-    guest.run("systemctl start docker && systemd-run -q python3 -m http.server -b 172.17.0.1 -d /srv/wheels 8080")
-    guest.run("tar -C /srv/base -c . | docker import -c 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' - python:3.12-slim")
+    guest.run(f"systemctl start docker && {SERVE_WHEELS}")
+    guest.run(IMPORT_BASE_IMAGE)
     guest.write(".live_bridge/node.key", "decoy")
     guest.run(f"{COMPOSE} up --build -d --wait && rm -r .live_bridge && cp -rT policies_trained/ppo_router /srv/mine")
     yield guest

@@ -1,0 +1,1 @@
+"""The manifests of deploy/kubernetes on a real cluster: `make test-kubernetes`."""

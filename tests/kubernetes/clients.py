@@ -1,0 +1,91 @@
+"""Clients that stream chats from a node, and never retry."""
+
+import http.client
+import json
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from typing import NamedTuple
+
+from tests.kubernetes.installation import MODEL, PORT
+
+TOKENS = 40
+
+
+class Outcome(NamedTuple):
+    begin_s: float
+    end_s: float
+    error: str | None
+
+
+def _read_stream(text, tokens):
+    """Return why a stream is not a complete answer, or None. vLLM ends an aborted one with status 200 and [DONE]."""
+    events = [json.loads(line.removeprefix("data: ")) for line in text.splitlines() if line.startswith("data: {")]
+    choices = [choice for event in events for choice in event.get("choices", [])]
+    words = "".join(choice["delta"].get("content") or "" for choice in choices).split()
+    if len(words) == tokens and choices[-1]["finish_reason"] == "length" and text.rstrip().endswith("[DONE]"):
+        return None
+    return f"{len(words)} of {tokens} tokens, then {text[-200:]!r}"
+
+
+def chat(ip, key, *, port=PORT, tokens=TOKENS):
+    body = {"model": MODEL, "messages": [{"role": "user", "content": "hi"}], "stream": True}
+    body |= {"max_tokens": tokens, "ignore_eos": True}
+    headers = {"authorization": f"Bearer {key}", "content-type": "application/json"}
+    begin_s = time.monotonic()
+    with closing(http.client.HTTPConnection(ip, port, timeout=90)) as connection:
+        try:
+            connection.request("POST", "/v1/chat/completions", json.dumps(body), headers)
+            response = connection.getresponse()
+            text = response.read().decode()
+            error = _read_stream(text, tokens) if response.status == 200 else f"{response.status} {text[:200]}"
+        except (OSError, http.client.HTTPException) as failure:
+            error = repr(failure)
+    return Outcome(begin_s, time.monotonic(), error)
+
+
+class Load:
+    """The outcomes of the clients so far."""
+
+    def __init__(self):
+        self.outcomes = []
+
+    def errors(self):
+        return [outcome.error for outcome in self.outcomes if outcome.error]
+
+    def measure_rate(self, duration_s):
+        """Return the answers per second in the coming time. One that overlaps it counts in part, so that rounding adds no noise."""
+        begin_s = time.monotonic()
+        end_s = begin_s + duration_s
+        time.sleep(duration_s + 3.0)  # until the last of them have ended
+        answers = [outcome for outcome in self.outcomes if not outcome.error]
+        shares = (max(min(one.end_s, end_s) - max(one.begin_s, begin_s), 0.0) / (one.end_s - one.begin_s) for one in answers)
+        return sum(shares) / duration_s
+
+    def __str__(self):
+        slowest_s = max(outcome.end_s - outcome.begin_s for outcome in self.outcomes)
+        return f"{len(self.errors())} of {len(self.outcomes)} requests failed, the slowest took {slowest_s:.1f} s"
+
+
+@contextmanager
+def closed_loop(clients, ip, key, *, port=PORT):
+    """Let each client send its next chat when the last has ended. All chats end before the block does."""
+    load = Load()
+    stop = threading.Event()
+
+    def client(index):
+        stop.wait(index / clients)
+        while not stop.is_set():
+            outcome = chat(ip, key, port=port)
+            load.outcomes.append(outcome)
+            if outcome.error:
+                stop.wait(1.0)
+
+    with ThreadPoolExecutor(clients) as pool:
+        running = pool.map(client, range(clients))
+        try:
+            yield load
+        finally:
+            stop.set()
+        list(running)
