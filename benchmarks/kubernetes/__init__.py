@@ -1,0 +1,1 @@
+"""A node that scales a Deployment on a real Kubernetes cluster, beside the simulator."""
