@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -26,14 +27,16 @@ from live_bridge.http.types import Headers
 from live_bridge.tools.traffic.clients import OrdinaryClients
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
 from live_bridge.tools.traffic.scenario import Episode
-from tests.deploy import boot
-from tests.kubernetes.cluster import running_cluster
-from tests.kubernetes.installation import CONTAINER, MODEL, ROUTE_ONLY, Installation, installed, vllm_patch
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.scenario import Scenario
 
-SETTINGS = {"policy": None, "all": {"engine": ROUTE_ONLY}}
+# The tests' helpers have no annotations, and mypy would follow an import statement.
+boot = import_module("tests.deploy.boot")
+clusters = import_module("tests.kubernetes.cluster")
+manifests = import_module("tests.kubernetes.installation")
+
+SETTINGS = {"policy": None, "all": {"engine": manifests.ROUTE_ONLY}}
 """Changes to the shipped settings, by arm."""
 POD_LAUNCH_S = 3.0
 """From the creation of a mock's pod until it is ready. The mock sleeps for the rest of the scenario's start time."""
@@ -61,27 +64,27 @@ def _changes(env: Scenario) -> dict[str, Any]:
     [group] = env.providers
     assert group.start_s
     delay = ["sh", "-c", f'sleep {group.start_s[0] - POD_LAUNCH_S:g}; exec "$@"', "sh"]
-    mocks = vllm_patch(
+    mocks = manifests.vllm_patch(
         {"op": "add", "path": "/spec/replicas", "value": group.count},
-        *({"op": "add", "path": f"{CONTAINER}/command/{index}", "value": word} for index, word in enumerate(delay)),
+        *({"op": "add", "path": f"{manifests.CONTAINER}/command/{index}", "value": word} for index, word in enumerate(delay)),
     )
     node = {"target": {"kind": "StatefulSet"}, "patch": json.dumps([{"op": "replace", "path": "/spec/replicas", "value": 0}])}
     profile = ROOT / "conf" / "serving" / f"{group.profiles[0]}.yaml"
     return {"mock_profile": profile, "mock_args": ["--engine-model=2"], "patches": [mocks, node]}
 
 
-def _watch_pods(installation: Installation, seconds: float) -> list[str]:
+def _watch_pods(installation: Any, seconds: float) -> list[str]:
     watch = ["kubectl", "get", "pods", "-n", installation.namespace, "-l", "app=vllm", "--watch", "--output-watch-events"]
     script = f"timeout {seconds:g} {shlex.join([*watch, '-o', f'jsonpath={wave.POD_EVENT}'])} |"
     script += ' while read -r event; do echo "$EPOCHREALTIME $event"; done; test "${PIPESTATUS[0]}" = 124'  # it lasted to the end
     return str(installation.cluster.run(script)).splitlines()
 
 
-async def _play(installation: Installation, episode: Episode) -> dict[str, Any]:
+async def _play(installation: Any, episode: Episode) -> dict[str, Any]:
     events = asyncio.create_task(asyncio.to_thread(_watch_pods, installation, WATCH_LEAD_S + episode.horizon_s))
     await asyncio.sleep(WATCH_LEAD_S)
     async with KeyedClient(installation.key) as client:
-        targets = [Target(installation.url, MODEL)] * len(episode.places)
+        targets = [Target(installation.url, manifests.MODEL)] * len(episode.places)
         load = LoadGenerator(targets, client, Clock(), stream=False, clients=OrdinaryClients())
         begun_s = time.time()
         outcomes = await load.play(episode.demand, episode.horizon_s)
@@ -90,7 +93,7 @@ async def _play(installation: Installation, episode: Episode) -> dict[str, Any]:
     return wave.client_scores(episode.demand, outcomes) | costs | {"timer_lag_ms": load.punctuality._asdict()}
 
 
-async def _play_all(arms: Mapping[str, Installation], episode: Episode) -> dict[str, Any]:
+async def _play_all(arms: Mapping[str, Any], episode: Episode) -> dict[str, Any]:
     runs = await asyncio.gather(*(_play(installation, episode) for installation in arms.values()))
     return dict(zip(arms, runs, strict=True))
 
@@ -98,13 +101,13 @@ async def _play_all(arms: Mapping[str, Installation], episode: Episode) -> dict[
 def measure(env: Scenario, episode: Episode, logs: Path) -> dict[str, Any]:
     """Run both arms at once. As in the simulator, the wave begins with a new node whose engines all serve."""
     with ExitStack() as stack:
-        cluster = stack.enter_context(running_cluster())
+        cluster = stack.enter_context(clusters.running_cluster())
         arms = {
-            arm: stack.enter_context(installed(cluster, f"wave-{arm}", settings, **_changes(env)))
+            arm: stack.enter_context(manifests.installed(cluster, f"wave-{arm}", settings, **_changes(env)))
             for arm, settings in SETTINGS.items()
         }
         for installation in arms.values():
-            installation.kubectl("rollout", "status", "deployment/vllm", "--timeout=300s")
+            installation.wait_for_rollout()
         for installation in arms.values():
             installation.kubectl("scale", "statefulset/wwwserve", "--replicas=1")
         stack.enter_context(cluster.network())
