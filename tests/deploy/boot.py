@@ -89,3 +89,4 @@ def booted(folder):
             yield guest
         finally:
             output("kill", nspawn)
+            outer.wait()  # after Ctrl-C, Popen would not wait

@@ -96,6 +96,7 @@ def _new_cluster():
         if not guest.succeeds("docker image inspect pause:stand-in"):
             guest.run(STAND_INS)
         guest.run(f"docker images --format '{{{{.Repository}}}}:{{{{.Tag}}}}' {IMAGE} | xargs -r docker rmi")
+        guest.run("docker builder prune --force --keep-storage 2GB")
         PID_FILE.write_text(guest.init_pid)
         try:
             yield guest.init_pid

@@ -109,9 +109,7 @@ class Installation:
         self.ip = self.kubectl("get", "service/wwwserve", "-o", "jsonpath={.spec.clusterIP}")
 
     def remove(self):
-        self.kubectl("delete", "statefulsets,deployments", "--all", "--cascade=foreground")
-        self.cluster.kubectl("delete", f"namespace/{self.namespace}", f"persistentvolume/{self.namespace}")
-        shutil.rmtree(host_path(self.folder))
+        self.cluster.kubectl("delete", f"namespace/{self.namespace}", f"persistentvolume/{self.namespace}", "--wait=false")
 
     def kubectl(self, *args):
         return self.cluster.kubectl("--namespace", self.namespace, *args)
@@ -144,6 +142,9 @@ class Installation:
         engines = (self.status() or {}).get("engines", [])
         return {engine["address"] for engine in engines if engine["state"] == "serving" and engine["address"]}
 
+    def wait_for_rollout(self):
+        self.kubectl("rollout", "status", "deployment/vllm", "--timeout=120s")
+
     def wait_for_engines(self, count):
         """Wait until exactly so many pods exist, and the node uses them all."""
 
@@ -156,7 +157,7 @@ class Installation:
 
 @contextmanager
 def installed(cluster, namespace, settings=None, *, gpus=3, **changes):
-    """Apply the manifests in a new namespace without waiting for pods, and delete it afterwards. See `Installation.apply`."""
+    """Apply the manifests in a new namespace, and delete it afterwards; neither waits for pods. See `Installation.apply`."""
     installation = Installation(cluster, f"{namespace}-{cluster.tag}")
     installation.prepare(gpus)
     try:
