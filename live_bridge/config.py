@@ -50,10 +50,14 @@ PROTECTIONS_FILE = "protections"
 _TOKEN = re.compile(r"wws1_.*|[\w-]{40,}", re.DOTALL)
 """An invite, or what is left of one."""
 URL = re.compile(r"https?://(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?(?:/[!-~]*)?", re.ASCII)
+DNS_PREFIX = "dns+"
+"""Before an engine's URL, as in Thanos: each address of the host is an engine."""
+REPLICAS_FIELD = "{replicas}"
+_ENGINE_URLS = f"http://HOST[:PORT] or https://HOST[:PORT], or either after {DNS_PREFIX}"
 Some = Annotated[int, Range(1, 1_000_000, "")]
 Arguments = list[str | int | float]
 _ENGINE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
-_COMMANDS = ("launch_command", "start_command", "stop_command")
+_COMMANDS = ("launch_command", "start_command", "stop_command", "scale_command")
 _CANNOT_STOP = "the node cannot stop the engine; set start_command and stop_command, or launch_command and `release: stop`"
 OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
@@ -106,6 +110,8 @@ class EngineSettings:
     aliases: list[str] = field(default_factory=list)
     paced_slowdown: Annotated[float, Range(0.01, 100.0, "ratio")] = 1.0
     paced_noise: Annotated[float, Range(0.0, 10.0, "ratio")] = 0.0
+    max_replicas: Annotated[int, Range(1, 1000, "engines")] | None = None
+    scale_command: Arguments = field(default_factory=list)
 
     def check(self, prefix: str) -> "EngineSettings":
         """Refuse settings of one engine that contradict each other. Those that several share need not be complete."""
@@ -122,9 +128,10 @@ class EngineSettings:
         if len(ways) > 1:
             raise ValueError(f"{ways[1]} must be left out, since {ways[0]} starts the engine; keep one of them")
         self._check_paced(ways)
+        self._check_replica_set(ways)
         if self.stop_command and not self.start_command:
             raise ValueError("stop_command needs a start_command, or the engine would stay stopped; set both, or neither")
-        if self.release == "stop" and not (self.is_launched or self.stop_command):
+        if self.release == "stop" and not (self.is_launched or self.stop_command or self.scale_command):
             raise ValueError("release is stop, but the node cannot stop the engine; set launch_command, or the two commands")
         if self.kind == "fake" and self.can_restart:
             raise ValueError("kind is fake, which runs inside the node; set `release: sleep`, or launch `live_bridge fake-engine`")
@@ -145,6 +152,33 @@ class EngineSettings:
         if self.kind != "paced" and (self.paced_slowdown != 1.0 or self.paced_noise):
             raise ValueError(f"kind must be paced with paced_slowdown or paced_noise, got {self.kind}; or leave them out")
 
+    def _check_replica_set(self, ways: list[str]) -> None:
+        example = f'[kubectl, scale, deployment/vllm, "--replicas={REPLICAS_FIELD}"]'
+        if not self.is_replica_set and (self.scale_command or self.max_replicas):
+            key = "scale_command" if self.scale_command else "max_replicas"
+            raise ValueError(f"{key} needs a url that begins with {DNS_PREFIX}, got {self.url!r}; write {DNS_PREFIX}{self.url}")
+        if not self.is_replica_set:
+            return
+        if self.kind in ("fake", "paced"):
+            raise ValueError(f"kind must not be {self.kind} with a {DNS_PREFIX} url, whose engines others run; set `kind: auto`")
+        single = {"stop_command": self.stop_command, "gpu": self.gpu is not None, "release": self.release == "sleep"}
+        if keys := [*ways, *(key for key, is_set in single.items() if is_set)]:
+            advice = f"remove it; to start and stop replicas, set max_replicas and scale_command: {example}"
+            raise ValueError(f"{keys[0]} is for a single engine, but a {DNS_PREFIX} url stands for several; {advice}")
+        if bool(self.scale_command) != bool(self.max_replicas):
+            given, missing = ("scale_command", "max_replicas") if self.scale_command else ("max_replicas", "scale_command")
+            raise ValueError(f"{given} needs {missing}; set both, or neither for a node that only routes")
+        if self.scale_command and not any(REPLICAS_FIELD in str(arg) for arg in self.scale_command):
+            raise ValueError(f"scale_command must contain {REPLICAS_FIELD}, which stands for their number, as in {example}")
+
+    @property
+    def is_replica_set(self) -> bool:
+        """Whether each address of the URL's host is an engine."""
+        return self.url.startswith(DNS_PREFIX)
+
+    def replica(self, number: int) -> "ReplicaSettings":
+        return ReplicaSettings(**asdict(self) | {"number": number})
+
     @property
     def is_fake(self) -> bool:
         """Whether it runs inside the node, or is launched as `live_bridge fake-engine`."""
@@ -161,11 +195,11 @@ class EngineSettings:
 
     @property
     def can_start(self) -> bool:
-        return self.can_restart or self.release == "sleep"
+        return self.can_restart or self.release == "sleep" or bool(self.scale_command)
 
     @property
     def can_stop(self) -> bool:
-        return self.release in ("stop", "sleep") or (self.release is None and bool(self.stop_command))
+        return self.release in ("stop", "sleep") or (self.release is None and bool(self.stop_command or self.scale_command))
 
     def is_on_demand(self, shared_gpus: Container[object]) -> bool:
         """Return whether requests start the engine, and not the policy or the start of the node."""
@@ -195,6 +229,21 @@ class EngineSettings:
         """The name by which commands, metrics and messages know it."""
         address = self.url.partition("//")[2].rstrip("/").removesuffix("/v1")
         return self.name or ("fake" if self.kind == "fake" else re.sub(r"[^\w.:-]+", "_", address)[-64:])
+
+
+@dataclass(frozen=True)
+class ReplicaSettings(EngineSettings):
+    """One engine of a replica set. Its number stays, while the address behind it changes."""
+
+    number: int = 1
+
+    @property
+    def identity(self) -> str:
+        return f"{super().identity}#{self.number}"
+
+    @property
+    def label(self) -> str:
+        return f"{super().label}-{self.number}"
 
 
 @dataclass(frozen=True)
@@ -430,6 +479,7 @@ class NodeSettings:
         for what, counts in (("URL", Counter(one.identity for one in engines)), ("name", Counter(one.label for one in engines))):
             if self.engines and (twice := counts.most_common(1)[0])[1] > 1:
                 raise ValueError(f"engines must name each {what} once, got {twice[0]} {twice[1]} times; remove the repetition")
+        _check_replica_names(engines)
         if self.engine.priority_scheduling and not ADAPTERS[self.engine.kind].has_priorities:
             kinds = " or ".join(kind for kind, adapter in ADAPTERS.items() if adapter.has_priorities)
             raise ValueError(f"engine.priority_scheduling must be false unless engine.kind is {kinds}, got {self.engine.kind}")
@@ -443,13 +493,17 @@ class NodeSettings:
         for origin in self.api.cors_origins:
             if origin != "*" and not (is_url(origin) and origin.count("/") == 2):
                 raise ValueError(f"api.cors_origins must list origins such as https://chat.example.org, or *, got {origin!r}")
-        urls = [
-            ("engine.url", self.engine.url),
-            *(("engine.replicas", url) for url in self.engine.replicas),
+        self._check_urls()
+
+    def _check_urls(self) -> None:
+        for key, own in [("engine.url", self.engine.url), *(("engine.replicas", url) for url in self.engine.replicas)]:
+            if not _is_engine_url(own):
+                raise ValueError(f"{key} must be {_ENGINE_URLS}, got {own!r}")
+        for key, url in [
             ("ledger.url", self.ledger.url),
             *(("join", url) for url in self.join_urls),
-        ]
-        for key, url in [*urls, ("advertise", self.advertise)]:
+            ("advertise", self.advertise),
+        ]:
             if url is not None and not is_url(url):
                 token = "a whole token from `live_bridge invite`, " if key == "join" else ""
                 raise ValueError(f"{key} must be {token}http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
@@ -459,7 +513,7 @@ class NodeSettings:
         shared = asdict(self.engine) | {"replicas": []}
         if not self.engines:
             first = replace(self.engine, replicas=[]).check("engine")
-            own = "name", "release", "launch_model", "release_after_idle_s", "gpu"
+            own = "name", "release", "launch_model", "release_after_idle_s", "gpu", "max_replicas"
             plain = shared | dict.fromkeys(own) | {key: [] for key in _COMMANDS}
             kind = "auto" if first.kind == "fake" else first.kind
             return [first, *(_named(EngineSettings(**plain | {"url": url, "kind": kind})) for url in self.engine.replicas)]
@@ -474,8 +528,8 @@ class NodeSettings:
                 engine = validate(EngineSettings, shared | entry, f"engines.{number}.{{}}".format)
             except ConfigError as error:
                 raise ValueError(f"{str(error).splitlines()[0]} (engine {entry.get('name') or entry.get('url')})") from None
-            if not is_url(engine.url):
-                raise ValueError(f"engines.{number}.url must be http://HOST[:PORT] or https://HOST[:PORT], got {engine.url!r}")
+            if not _is_engine_url(engine.url):
+                raise ValueError(f"engines.{number}.url must be {_ENGINE_URLS}, got {engine.url!r}")
             engine.check(f"engines.{number}")
             engines.append(replace(engine, name=engine.name or f"fake{number}") if engine.kind == "fake" else _named(engine))
         return [engine if engine.gpu is None else replace(engine, gpu=str(engine.gpu)) for engine in engines]
@@ -502,14 +556,27 @@ class NodeSettings:
         """Return whether the value of a full key comes from the policy or the market, and not from the owner."""
         return self.setup is not None and key in self.setup.settings and self.setup.settings[key] == attrgetter(key)(self)
 
-    def per_engine(self) -> list["NodeSettings"]:
-        """Return these settings once for each engine, with that one as `engine`."""
+    def per_entry(self) -> list["NodeSettings"]:
+        """Return these settings once for each listed engine or replica set, with that one as `engine`."""
         return [replace(self, engine=engine, engines=[]) for engine in self._listed_engines()]
+
+    def per_engine(self) -> list["NodeSettings"]:
+        """As `per_entry`, but a replica set gives `max_replicas` engines, or else one: only a lookup tells their number."""
+        return [one for entry in self.per_entry() for one in entry._replicas() or [entry]]  # noqa: SLF001 - of this class
+
+    def _replicas(self) -> list["NodeSettings"]:
+        is_entry = self.engine.is_replica_set and not isinstance(self.engine, ReplicaSettings)
+        return [self.replica(number + 1) for number in range(self.engine.max_replicas or 1)] if is_entry else []
+
+    def replica(self, number: int) -> "NodeSettings":
+        """Return these settings with one replica of `engine` in its place."""
+        return replace(self, engine=self.engine.replica(number))
 
     def engine_file(self, name: str) -> Path:
         """Return the path of a file of `engine` in the data folder; that of a named engine carries its name."""
         path = Path(self.data_dir, name)
-        return path.with_stem(f"{path.stem}_{self.engine.name.replace(':', '_')}") if self.engine.name else path
+        is_named = self.engine.name or isinstance(self.engine, ReplicaSettings)
+        return path.with_stem(f"{path.stem}_{self.engine.label.replace(':', '_')}") if is_named else path
 
     @property
     def may_release(self) -> bool:
@@ -591,7 +658,17 @@ class NodeSettings:
 
 
 def _named(engine: EngineSettings) -> EngineSettings:
-    return replace(engine, name=engine.label) if is_url(engine.url) else engine
+    return replace(engine, name=engine.label) if _is_engine_url(engine.url) else engine
+
+
+def _check_replica_names(engines: list[EngineSettings]) -> None:
+    for entry, other in product([one for one in engines if one.is_replica_set], engines):
+        if not other.is_replica_set and re.fullmatch(rf"{re.escape(entry.label)}-[1-9][0-9]*", other.label):
+            raise ValueError(f"engines must not be named like the replicas of {entry.label}, got {other.label}; rename that one")
+
+
+def _is_engine_url(text: str) -> bool:
+    return is_url(text.removeprefix(DNS_PREFIX))
 
 
 def is_url(text: str) -> bool:
@@ -698,7 +775,7 @@ def engine_profile(settings: EngineSettings) -> EngineProfile:
 RELOADED_OF_ENGINE = (
     *("url", "name", "cost_per_hour", "aliases", "launch_model", "launch_args", "python", *_COMMANDS, "release"),
     *("start_timeout_s", "stop_timeout_s", "silence_timeout_s", "release_after_idle_s", "gpu", "max_turn_s"),
-    *("paced_slowdown", "paced_noise", "api_key_file"),
+    *("paced_slowdown", "paced_noise", "api_key_file", "max_replicas"),
 )
 AT_ONCE = (
     "policy",

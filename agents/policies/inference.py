@@ -90,6 +90,11 @@ class Memory:
             )
         return np.zeros((count, self.size), np.float32) if self.rows is None else self.rows
 
+    def grow(self, count: int) -> None:
+        """Make room for providers that have joined after the others. They remember nothing yet."""
+        if self.rows is not None and len(self.rows) < count:
+            self.rows = np.pad(self.rows, ((0, count - len(self.rows)), (0, 0)))
+
     def advance(self) -> None:
         if self.decisions % self._stride == 0:
             self.rows = self.proposed

@@ -27,7 +27,7 @@ time_scale: 1                                 # market seconds per wall-clock se
 engines: []                                   # several engines: URLs, or mappings with url and what differs from the settings under `engine`
 engine:
   kind: auto                                  # vllm | sglang | llamacpp | openai | fake | paced; auto = ask the engine
-  url: http://127.0.0.1:8000                  # URL of the engine; a fake one is started inside the node, and a paced one is launched there
+  url: http://127.0.0.1:8000                  # URL of the engine; dns+http://NAME:PORT = one engine for each address of NAME; a fake one is started inside the node, and a paced one is launched there
   name: null                                  # in metrics and commands; null = HOST:PORT
   replicas: []                                # URLs of further engines with the same settings: a short way to write `engines`
   aliases: []                                 # further names under which the node offers the engine's model
@@ -50,7 +50,9 @@ engine:
   launch_command: []                          # arguments of any server that the node runs as its child, such as [llama-server, -m, model.gguf]
   start_command: []                           # arguments of a command that starts the engine, such as [docker, start, vllm]; it may stay in the foreground
   stop_command: []                            # and of one that stops it
-  release: null                               # stop | sleep (vLLM's sleep mode; a fake engine wakes in its profile's start_s) | never; null = stop with a stop_command, otherwise never
+  scale_command: []                           # with a dns+ url: arguments of a command that sets the number of replicas, such as [kubectl, scale, deployment/vllm, "--replicas={replicas}"]
+  max_replicas: null                          # the largest number that it is given
+  release: null                               # stop | sleep (vLLM's sleep mode; a fake engine wakes in its profile's start_s) | never; null = stop with a stop_command or scale_command, otherwise never
   start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
   stop_timeout_s: 120                         # s (wall clock) that a stop may take
   silence_timeout_s: 60                       # s (wall clock) without an answer or a token after which the node restarts the engine

@@ -48,7 +48,7 @@ class AttemptLoop:
         """A proxy also answers so if it limits the rate, or if this very request has crashed the engine."""
         is_suspect = attempt.failure is Failure.ERROR and attempt.response and attempt.response[0] in PROXY_STATUSES
         if is_suspect and isinstance(attempt.executor, int):
-            engine = self.pool.monitors[attempt.executor]
+            engine = self.pool.engine_at(attempt)
             if await engine.is_cut_off():
                 attempt.fail(Failure.ERROR, f"engine: {engine.error}")
                 attempt.is_alive = False
@@ -65,7 +65,7 @@ class AttemptLoop:
         if not self.job.attempt.is_about_request:
             for attempt in self.job.attempts:
                 if isinstance(attempt.executor, int) and (attempt.is_aborted or attempt.status in (401, 500)):
-                    self.pool.monitors[attempt.executor].doubt()
+                    self.pool.engine_at(attempt).doubt()
 
     async def _judge_final_error(self, attempt: Attempt) -> None:
         """Find out whether the request is to blame for an own engine's 500, since that is no miss."""
@@ -93,15 +93,15 @@ class AttemptLoop:
     async def _check_health(self) -> None:
         for attempt in self.job.attempts:
             if isinstance(attempt.executor, int) and attempt.is_alive is None:
-                engine = self.pool.monitors[attempt.executor]
+                engine = self.pool.engine_at(attempt)
                 await engine.shared_poll()
                 attempt.is_alive = engine.serves
 
     def untried(self) -> list[EngineMonitor]:
         """Return the engines that have not failed the request. One that was only busy can take over from one that fails."""
         attempts = self.job.attempts
-        failed = {one.executor for one in attempts if one.failure is not Failure.BUSY or attempts[-1].failure is Failure.BUSY}
-        return [engine for engine in self.pool.listed if engine.index not in failed]
+        failed = {one.target for one in attempts if one.failure is not Failure.BUSY or attempts[-1].failure is Failure.BUSY}
+        return [engine for engine in self.pool.listed if (engine.endpoint or engine.index) not in failed]
 
     def healthy(self, engines: Iterable[int]) -> list[Executor]:
         return [index for index in engines if self.pool.health.is_healthy(index, time.monotonic())]

@@ -140,7 +140,9 @@ class EngineClient:
         """
         engine = engine or self._engines.pick()
         url, headers = engine.root + path, engine.headers or self._headers
-        with await self._client.request("GET", url, headers, connect_timeout_s=PAGE_S, first_byte_timeout_s=PAGE_S) as reply:
+        with await self._client.request(
+            "GET", url, headers, address=engine.address, connect_timeout_s=PAGE_S, first_byte_timeout_s=PAGE_S
+        ) as reply:
             return reply.status, await reply.body(MOST_BODY)
 
     async def models(self) -> dict[str, dict[str, Any]] | None:
@@ -171,7 +173,13 @@ class EngineClient:
         with (
             engine.in_use(),
             await self._client.request(
-                "POST", url, headers, body, connect_timeout_s=self._connect_s, first_byte_timeout_s=self._first_byte_s
+                "POST",
+                url,
+                headers,
+                body,
+                address=engine.address,
+                connect_timeout_s=self._connect_s,
+                first_byte_timeout_s=self._first_byte_s,
             ) as reply,
         ):
             return reply.status, await reply.body(MOST_BODY)
@@ -204,6 +212,7 @@ class EngineClient:
             f"{engine.root}{request.path}?{request.query}",
             request.headers + (engine.headers or self._headers),
             _without_alias(request.body, engine),
+            address=engine.address,
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,
             is_at_work=engine.is_at_work,
@@ -306,6 +315,7 @@ class EngineClient:
     async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         engine = self._engines.engine_of(job)
         attempt = job.begin_attempt(engine.index)
+        attempt.endpoint = engine.endpoint
         execution = engine.executions[job] = Execution()
         execution.start_s = now()
         engine.in_flight += 1
@@ -326,6 +336,8 @@ class EngineClient:
             engine.in_flight -= 1
             del engine.executions[job]
             engine.record_speed(job, execution.start_s)
+            if attempt.is_aborted and engine.address:  # DNS lists a pod for a moment after it has been told to stop
+                engine.note_draining(job)
             self._engines.record(attempt, engine)
         return attempt
 
@@ -367,6 +379,7 @@ class EngineClient:
             engine.root + job.path,
             headers + (engine.headers or self._headers),
             body,
+            address=engine.address,
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,
             idle_timeout_s=self._idle_timeout_s,

@@ -72,6 +72,11 @@ class EngineController:
         return self._run_by.can_stop and not self._is_dry_run
 
     @property
+    def is_releasable(self) -> bool:
+        """Whether the scheduler may release it, if only in a dry run."""
+        return self.settings.can_stop or self._is_dry_run
+
+    @property
     def state(self) -> str:
         """Both states in one word for the operator: one of metrics.ENGINE_STATES."""
         wanted, node = self.wanted, self.provider.node
@@ -312,9 +317,13 @@ class EngineController:
         elif former is STOPPING:
             self._end_stop()
 
+    def _has_seen_whole_start(self, took_s: float) -> bool:
+        """After a failed command, the start may have begun earlier."""
+        return not self._action_error
+
     def _serve(self, former: Observed, took_s: float) -> None:
         if former is STARTING:
-            if not self._action_error:  # otherwise it may have begun earlier
+            if self._has_seen_whole_start(took_s):
                 self.start_s = 0.5 * (self.start_s + took_s) if self.start_s else took_s
             self._tell(f"engine {self.settings.label} has started in {took_s:.0f} s", logging.INFO)
         elif former is STOPPED:

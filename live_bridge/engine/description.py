@@ -56,7 +56,7 @@ def describe_settings(settings: NodeSettings) -> dict[str, Any]:
 def describe_engine(settings: NodeSettings) -> dict[str, Any]:
     """Describe `settings.engine`; `entry` is what a list under `engines` needs for it."""
     engine = settings.engine
-    own = {key: value for key, value in asdict(engine).items() if key not in OF_ALL_ENGINES}
+    own = {key: value for key, value in asdict(engine).items() if key not in (*OF_ALL_ENGINES, "number")}
     address = {} if engine.kind == "fake" else {"url": engine.url}
     return {
         "entry": address | _changed(own, defaults()["engine"]),

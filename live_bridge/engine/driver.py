@@ -5,12 +5,13 @@ import logging
 import os
 import signal
 import subprocess
+from collections.abc import Mapping
 from contextlib import suppress
 from itertools import count
 
 import orjson
 
-from live_bridge.config import NodeSettings
+from live_bridge.config import REPLICAS_FIELD, NodeSettings
 from live_bridge.engine import log_files
 from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
 from live_bridge.engine.process import REPORT_S, DeepGemmFallback, EngineProcess, LaunchError, environment_of, launch_args
@@ -19,8 +20,8 @@ from live_bridge.http.client import HttpClient
 
 LOG = logging.getLogger(__name__)
 LAUNCH_LOG = "engine.log"
-COMMAND_LOGS = {key: f"engine_{key}.log" for key in ("start_command", "stop_command")}
-"""Two files, since a stop follows each failed start."""
+COMMAND_LOGS = {key: f"engine_{key}.log" for key in ("start_command", "stop_command", "scale_command")}
+"""A file for each, since a stop follows each failed start."""
 SLEEP_ADVICE = "start vLLM with VLLM_SERVER_DEV_MODE=1 and --enable-sleep-mode"
 _POLL_S = 0.05
 
@@ -61,10 +62,10 @@ class EngineDriver:
             self._monitor.was_asleep = False
         elif engine.start_command:
             self._end_start_command()
-            self._start_command = self._spawn("start_command")
+            self._start_command = _spawn(self.settings, "start_command", self.fallback.variables)
             self.fallback.record_start([*map(str, engine.start_command)], self.settings.engine_file(COMMAND_LOGS["start_command"]))
             try:
-                await self._wait("start_command", self._start_command)
+                await _wait(self.settings, "start_command", self._start_command)
             except UserError:
                 self.fallback.record_failed_start()
                 raise
@@ -92,9 +93,9 @@ class EngineDriver:
         if not has_served or not engine.stop_command:
             self._end_start_command()
         if engine.stop_command:
-            command = self._spawn("stop_command")
+            command = _spawn(self.settings, "stop_command", self.fallback.variables)
             try:
-                await self._wait("stop_command", command)
+                await _wait(self.settings, "stop_command", command)
             finally:
                 _kill(command)
 
@@ -149,25 +150,6 @@ class EngineDriver:
             _kill(self._start_command)
             self._start_command = None
 
-    def _spawn(self, key: str) -> subprocess.Popen[bytes]:
-        """Run a command, without a shell. Unlike a subprocess of asyncio, it can outlive the node."""
-        args = [*map(str, getattr(self.settings.engine, key))]
-        environment = environment_of(args) | self.fallback.variables
-        try:
-            with log_files.open_log(self.settings.engine_file(COMMAND_LOGS[key])) as out:
-                return subprocess.Popen(
-                    args, stdin=subprocess.DEVNULL, stdout=out, stderr=out, env=environment, start_new_session=True
-                )
-        except OSError as error:
-            raise UserError(f"{key}: {error.filename}: {error.strerror}; name a program on the node's PATH") from None
-
-    async def _wait(self, key: str, command: subprocess.Popen[bytes]) -> None:
-        while command.poll() is None:
-            await asyncio.sleep(_POLL_S)
-        if command.returncode:
-            log = self.settings.engine_file(COMMAND_LOGS[key])
-            raise UserError(f"{key} ended with status {command.returncode}; its output is in {log}; try it as the node's user")
-
     async def _post(self, path: str) -> None:
         engine, url = self.settings.engine, self._monitor.root + path
         patience_s = max(engine.start_timeout_s, engine.stop_timeout_s)
@@ -180,6 +162,26 @@ class EngineDriver:
             raise UserError(f"{url} answers {status}; {SLEEP_ADVICE}")
 
 
+async def scale(settings: NodeSettings, replicas: int) -> None:
+    """Run the scale_command of `settings.engine`, for at most its stop_timeout_s.
+
+    errors   UserError, as in EngineDriver
+    """
+    engine, log = settings.engine, settings.engine_file(COMMAND_LOGS["scale_command"])
+    if log_files.is_too_large(log):
+        await asyncio.to_thread(log_files.trim, log)
+    command = _spawn(settings, "scale_command", {}, replicas)
+    try:
+        async with asyncio.timeout(engine.stop_timeout_s):
+            await _wait(settings, "scale_command", command)
+    except TimeoutError:
+        raise UserError(f"scale_command has not ended within stop_timeout_s = {engine.stop_timeout_s:g}; see {log}") from None
+    except UserError as error:
+        raise error from UserError(log_files.last_lines(log, 1))
+    finally:
+        _kill(command)
+
+
 async def sleep_frees_nothing(client: HttpClient, root: str) -> bool:
     """Return whether vLLM on GPUs reports that it lacks --enable-sleep-mode. It then answers /sleep, but keeps its memory."""
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
@@ -190,6 +192,27 @@ async def sleep_frees_nothing(client: HttpClient, root: str) -> bool:
         is_cpu = config.get("device_config", {}).get("device_type") == "cpu"  # that build refuses the flag
         return not (is_cpu or model["enable_sleep_mode"] or model.get("enable_cumem_allocator"))
     return False
+
+
+def _spawn(settings: NodeSettings, key: str, variables: Mapping[str, str], replicas: int | None = None) -> subprocess.Popen[bytes]:
+    """Run a command, without a shell. Unlike a subprocess of asyncio, it can outlive the node."""
+    args = [*map(str, getattr(settings.engine, key))]
+    if replicas is not None:
+        args = [arg.replace(REPLICAS_FIELD, str(replicas)) for arg in args]
+    environment = {**environment_of(args), **variables}
+    try:
+        with log_files.open_log(settings.engine_file(COMMAND_LOGS[key])) as out:
+            return subprocess.Popen(args, stdin=subprocess.DEVNULL, stdout=out, stderr=out, env=environment, start_new_session=True)
+    except OSError as error:
+        raise UserError(f"{key}: {error.filename}: {error.strerror}; name a program on the node's PATH") from None
+
+
+async def _wait(settings: NodeSettings, key: str, command: subprocess.Popen[bytes]) -> None:
+    while command.poll() is None:
+        await asyncio.sleep(_POLL_S)
+    if command.returncode:
+        log = settings.engine_file(COMMAND_LOGS[key])
+        raise UserError(f"{key} ended with status {command.returncode}; its output is in {log}; try it as the node's user")
 
 
 def _kill(command: subprocess.Popen[bytes]) -> None:

@@ -93,9 +93,9 @@ class Failover:
                 if job.path == fault.path or job.path not in TOKENIZING:
                     server.faults.remove(fault)
                     LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path, **_ids_of(job)})
-        errors = {attempt.executor: attempt for attempt in job.attempts if attempt.failure}
+        errors = {attempt.target: attempt for attempt in job.attempts if attempt.failure}
         for engine in pool.listed:
-            if (error := errors.get(engine.index)) and _proves_fault(job, error, engine, server):
+            if (error := errors.get(engine.endpoint or engine.index)) and _proves_fault(job, error, engine, server):
                 self._blame(job, engine, error)
 
     def _blame(self, job: InFlightRequest, engine: EngineMonitor, error: Attempt) -> None:

@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from live_bridge.clock import Clock
 from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, default_miss_cost, engine_profile, load_profile
@@ -23,9 +23,11 @@ from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner
 from live_bridge.engine.limits import limits_for
-from live_bridge.engine.monitor import monitor_of
+from live_bridge.engine.monitor import EngineMonitor, monitor_of
 from live_bridge.engine.periodic import cancel_all, every
 from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.replicas.replica_set import ReplicaSet
+from live_bridge.engine.replicas.slot import ReplicaSlot
 from live_bridge.engine.reserve import LearnedReserve, reserve_model_for
 from live_bridge.engine.state_file import StateFile
 from live_bridge.engine.states import SERVING, Wanted
@@ -45,6 +47,7 @@ from wwwserve.reserve_model import FALLBACK, FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
+Engine = TypeVar("Engine", bound=EngineController)
 _MATCHES: tuple[Callable[[EngineSettings], object], ...] = (
     lambda engine: (engine.identity, engine.invocation),
     lambda engine: engine.label,
@@ -63,12 +66,14 @@ class EngineManager:
         self.on_change: Callable[[], None] = lambda: None
         """Called when an engine has started, or is removed."""
         self.engines: list[EngineController] = []
+        self.replica_sets: list[ReplicaSet] = []
+        self._settings = node.settings  # the latest
         self._exits: dict[EngineController, AsyncExitStack] = {}  # also of those that are being removed
         self._capacity, self._shared_gpus = node.settings.capacity, node.settings.shared_gpus
         self._is_miss_cost_derived = node.settings.is_derived(MISS_COST)
         self._state_file = StateFile(Path(node.settings.data_dir))
         self._description = DescriptionFile(Path(node.settings.data_dir))
-        self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self._tell)
+        self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self.tell)
         node.status.handover.engine_names = lambda: {engine.monitor.index: engine.settings.label for engine in self.engines}
         self._told: dict[int, on.EngineConfigured] = {}
         self._learners: dict[EngineController, ProfileLearner] = {}
@@ -82,7 +87,7 @@ class EngineManager:
         self._unattainable: set[tuple[str, str]] = set()  # engines and objectives that have had their warning
         for command in (on.StartEngine, on.ReleaseEngine):
             node.runner.register(command, self._wake)
-        node.runner.register(on.AllStarted, lambda started: self._tell(f"all engines start: {started.reason}"))
+        node.runner.register(on.AllStarted, lambda started: self.tell(f"all engines start: {started.reason}"))
 
     def _wake(self, command: Any) -> None:
         self.pool.monitors[command.engine].interrupt()
@@ -92,17 +97,24 @@ class EngineManager:
 
         errors   UserError
         """
-        for settings in self._node.settings.per_engine():
-            await self._add(settings)
+        for settings in self._node.settings.per_entry():
+            await self._add_entry(settings)
         for url in self._state_file.missing(engine.settings for engine in self.engines):
-            self._tell(f"engine {url} is no longer in the settings; if it still runs, stop it yourself", logging.WARNING)
+            self.tell(f"engine {url} is no longer in the settings; if it still runs, stop it yourself", logging.WARNING)
         await asyncio.gather(*(engine.probe() for engine in self.engines))
         if errors := self.pool.resolve_aliases():
             raise UserError("\n".join(errors))
         self._set_limits(self._node.settings)
         self._run(self.engines, self._node.settings)
+        for replicas in self.replica_sets:
+            replicas.start(self._failed)
         self._reserve.restore(self._providers())
         self._is_open = True
+
+    @property
+    def _present(self) -> list[EngineController]:
+        """The engines that the operator knows: all but the parked slots of replica sets."""
+        return [engine for engine in self.engines if not (isinstance(engine, ReplicaSlot) and engine.is_parked)]
 
     def _providers(self) -> dict[str, OwnEngine]:
         return {engine.settings.label: engine.provider for engine in self.engines}
@@ -123,23 +135,50 @@ class EngineManager:
     async def close(self) -> None:
         if self._is_open:
             with suppress(OSError):  # a tick has reported it
-                self._state_file.save(self.engines)
+                self._state_file.save(self._present)
+        await asyncio.gather(*(replicas.close() for replicas in self.replica_sets))
         await asyncio.gather(*(exits.aclose() for exits in self._exits.values()))
 
-    async def _add(self, settings: NodeSettings) -> EngineController:
+    async def _add_entry(self, settings: NodeSettings) -> list[EngineController]:
         node, exits, url = self._node, AsyncExitStack(), settings.engine.url
-        taken = {0, *(engine.monitor.index for engine in self._exits)} if self.pool.monitors else set()
-        index = min(set(range(len(self.pool.monitors) + 1)) - taken)
+        if settings.engine.is_replica_set:
+            replicas = ReplicaSet(settings, node, self._client, self)
+            self.replica_sets.append(replicas)
+            return [self._add_slot(replicas) for _ in range(await replicas.open())]
         if settings.engine.kind == "fake":
             url, server = await start_fake_engine(settings, node.runner.clock)
             exits.callback(server.close)
         monitor = monitor_of(settings, self._client, url, node.runner.clock, node.metrics.reading)
+        return [self._add(settings, monitor, EngineController, exits)]
+
+    def _add_slot(self, replicas: ReplicaSet) -> ReplicaSlot:
+        settings = replicas.settings.replica(len(replicas.slots) + 1)
+        slot = self._add(settings, replicas.next_monitor(), partial(ReplicaSlot, owner=replicas), AsyncExitStack())
+        replicas.slots.append(slot)
+        return slot
+
+    def add_slot(self, replicas: ReplicaSet) -> None:
+        """Give a running replica set one more engine, with the sizes and the speed that its others have shown."""
+        max_num_seqs = max(slot.provider.load.profile.max_num_seqs for slot in replicas.slots)
+        slot = self._add_slot(replicas)
+        self.tell(f"engine {slot.settings.label} is added" + ("" if slot.is_vacant else f" at {slot.monitor.address}"))
+        self._runner.dispatch(on.EngineMeasured({"max_num_seqs": int(max_num_seqs)}, slot.monitor.index))
+        self._run([slot], self._settings)
+        self.note_new_replica(slot, replicas)
+
+    def note_new_replica(self, slot: ReplicaSlot, replicas: ReplicaSet) -> None:
+        self._learners[slot].follow(slot.monitor, [self._learners[one] for one in replicas.slots])
+        self.pool.resolve_aliases()
+
+    def _add(self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack) -> Engine:
+        taken = {0, *(engine.monitor.index for engine in self._exits)} if self.pool.monitors else set()
+        index = min(set(range(len(self.pool.monitors) + 1)) - taken)
         monitor.index, monitor.settings = index, settings
         self.pool.add(monitor)
         if index:
             self._runner.dispatch(on.EngineAdded(index, asdict(engine_profile(settings.engine)), shares_market=True))
             self._told.pop(index, None)
-        engine = EngineController(self._runner, monitor, EngineDriver(settings, self._client, monitor), self._bill, self._tell)
+        engine = make(self._runner, monitor, EngineDriver(settings, self._client, monitor), self._bill, self.tell)
         engine.on_serving = self._serving
         exits.push_async_callback(engine.close)
         self.engines.append(engine)
@@ -149,10 +188,10 @@ class EngineManager:
         engine.start_s = saved.get("start_s", 0.0)
         engine.is_stopped_by_node = saved.get("is_stopped_by_node", False)
         if settings.engine.can_start or saved.get("is_paused"):  # others may come up with another model
-            monitor.models = saved.get("models", {})
+            monitor.models = monitor.models or saved.get("models", {})
         if saved.get("is_paused"):
             self._runner.dispatch(on.EnginePaused(index, is_paused=True))
-            self._tell(f"engine {settings.engine.label} is paused; `live_bridge resume` ends that")
+            self.tell(f"engine {settings.engine.label} is paused; `live_bridge resume` ends that")
         return engine
 
     def _set_limits(self, settings: NodeSettings) -> None:
@@ -163,11 +202,11 @@ class EngineManager:
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
             terms = self._runner.config.terms
             way_out = f"use the policy {advised_policy(settings, terms)}" if terms.payment else "set market=open"
-            self._tell(
+            self.tell(
                 f"capacity.reserve has no effect: only a provider that trades has one; remove it, or {way_out}", logging.WARNING
             )
         if capacity.headroom and capacity.headroom < 1.0 and not (capacity.reserve == FALLBACK and limits.reserve_target):
-            self._tell(
+            self.tell(
                 f"capacity.headroom is a factor, so {capacity.headroom:g} runs less capacity than the demand needs; "
                 f"for {100.0 * capacity.headroom:g} % more, write {1.0 + capacity.headroom:g}",
                 logging.WARNING,
@@ -176,7 +215,7 @@ class EngineManager:
 
     def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
         """Describe all engines to the scheduler, and start the tasks of new ones, which have been probed."""
-        self._shared_gpus = settings.shared_gpus
+        self._settings, self._shared_gpus = settings, settings.shared_gpus
         self._description.configure(settings, self.engines)
         for engine in added:
             is_stopped = not (engine.is_up or engine.provider.is_paused or self._capacity.dry_run)
@@ -203,11 +242,16 @@ class EngineManager:
         self.on_change()
 
     def _match(self, fresh: NodeSettings) -> tuple[dict[EngineController, NodeSettings], list[NodeSettings]]:
-        """Return the new settings of each engine that stays, and those of the engines to add."""
+        """Return the new settings of each engine that stays, and the entries to add. A replica set is known by its URL."""
         kept: dict[EngineController, NodeSettings] = {}
-        new = fresh.per_engine()
-        for key, engine in product(_MATCHES, self.engines):
-            settings = next((one for one in new if key(one.engine) == key(engine.settings) != []), None)
+        new = fresh.per_entry()
+        for replicas in self.replica_sets:
+            if entry := next((one for one in new if one.engine.identity == replicas.settings.engine.identity), None):
+                new.remove(entry)
+                kept |= dict.fromkeys(replicas.slots, entry)
+        for key, engine in product(_MATCHES, [engine for engine in self.engines if not engine.settings.is_replica_set]):
+            single = (one for one in new if not one.engine.is_replica_set)
+            settings = next((one for one in single if key(one.engine) == key(engine.settings) != []), None)
             if settings and engine not in kept:
                 new.remove(settings)
                 kept[engine] = settings
@@ -217,7 +261,8 @@ class EngineManager:
         """Raise a UserError for new aliases that a start would refuse, as far as the engines' models are known."""
         monitors = []
         for engine, settings in self._match(fresh)[0].items():
-            if (settings.engine.identity, settings.engine.invocation) == (engine.settings.identity, engine.settings.invocation):
+            old, new = engine.settings, settings.engine
+            if new.is_replica_set or (new.identity, new.invocation) == (old.identity, old.invocation):
                 monitors.append(copy(engine.monitor))
                 monitors[-1].settings = settings
         if errors := [error for error in EnginePool(monitors).resolve_aliases() if error not in self._alias_errors]:
@@ -235,23 +280,30 @@ class EngineManager:
         self._set_limits(fresh)  # first, since a dry run forbids restarts
         kept, new = self._match(fresh)
         leaving = [engine for engine in self.engines if engine not in kept]
-        waiting = []
+        waiting: list[str] = []
         for engine, settings in kept.items():
-            applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
-            waiting += _differences(applied, settings.engine)
-            if applied.profile == settings.engine.profile and engine_profile(applied) != self._profiles[engine]:
-                waiting.append(f"{_prefix(applied)}.profile")
-            engine.configure(applied)
-        added = [await self._add(settings) for settings in new]
+            if not engine.settings.is_replica_set:
+                engine.configure(_applied(engine.settings, settings.engine, self._profiles[engine], waiting))
+        staying = [replicas for replicas in self.replica_sets if replicas.slots[0] in kept]
+        for replicas in staying:
+            first = replicas.slots[0]
+            replicas.configure(kept[first], _applied(replicas.settings.engine, kept[first].engine, self._profiles[first], waiting))
+        for replicas in [replicas for replicas in self.replica_sets if replicas not in staying]:
+            self.replica_sets.remove(replicas)
+            await replicas.close()
+            self.tell(f"replica set {replicas.label} is no longer in the settings; its replicas stay as they are")
+        added = [engine for settings in new for engine in await self._add_entry(settings)]
         await asyncio.gather(*(engine.probe() for engine in added))
         for engine in added:
-            self._tell(f"engine {engine.settings.label} is added")
+            self.tell(f"engine {engine.settings.label} is added")
         for engine in leaving:
             self.engines.remove(engine)
             self._learners.pop(engine, None)
             del self._profiles[engine]
             self._node.spawn(self._remove(engine))
         self._run(added, fresh)
+        for replicas in self.replica_sets[len(staying) :]:
+            replicas.start(self._failed)
         await read_models()
         return waiting
 
@@ -270,7 +322,7 @@ class EngineManager:
             await asyncio.sleep(_POLL_S)
         await self._exits[engine].aclose()
         del self._exits[engine]
-        self._tell(f"engine {engine.settings.label} is removed" + ("" if is_released else f", and may still run: {engine.error}"))
+        self.tell(f"engine {engine.settings.label} is removed" + ("" if is_released else f", and may still run: {engine.error}"))
 
     @property
     def miss_cost(self) -> float:
@@ -289,7 +341,7 @@ class EngineManager:
         errors = self.pool.resolve_aliases()
         for error in errors:
             if error not in self._alias_errors:
-                self._tell(error, logging.ERROR)
+                self.tell(error, logging.ERROR)
         self._alias_errors = errors
         mean = statistics.fmean(engine.settings.cost_per_hour for engine in self.engines) or 1.0
         miss_cost_per_hour = HOUR_S * (self._own_miss_cost or 0.0) or mean * (self._capacity.miss_worth_s or 1.0)
@@ -303,7 +355,7 @@ class EngineManager:
             event = on.EngineConfigured(
                 monitor.index,
                 cost_per_s=settings.cost_per_hour / miss_cost_per_hour,
-                is_releasable=settings.can_stop or self._capacity.dry_run,
+                is_releasable=engine.is_releasable,
                 start_s=engine.start_s or engine.assumed_start_s,
                 models=[*monitor.models],
                 idle_s=settings.release_after_idle_s or 0.0,
@@ -319,6 +371,8 @@ class EngineManager:
 
     def look(self) -> None:
         """Tell the scheduler of engines that have fallen silent, or answer again."""
+        for replicas in self.replica_sets:
+            replicas.reconcile()
         for engine in [*self._exits]:
             engine.look()
 
@@ -330,7 +384,7 @@ class EngineManager:
         self._check_target()
         self._check_objectives()
         self._reserve.tick(self._providers())
-        self._state_file.save(self.engines)
+        self._state_file.save(self._present)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
         self.save_description()
@@ -357,7 +411,7 @@ class EngineManager:
                 "although all engines serve, so all stay on; add engines, relax the objectives, or lower the target"
             )
         if note != self._target_note:
-            self._tell(note or "capacity.target_attainment is no longer out of reach", logging.WARNING if note else logging.INFO)
+            self.tell(note or "capacity.target_attainment is no longer out of reach", logging.WARNING if note else logging.INFO)
         self._target_note = note
 
     def _check_objectives(self) -> None:
@@ -367,7 +421,7 @@ class EngineManager:
             for key, objective_s, least_s in engine.provider.unattainable_objectives(config.ttft_s, config.tpot_s):
                 if (label, key) not in self._unattainable:
                     self._unattainable.add((label, key))
-                    self._tell(
+                    self.tell(
                         f"{key} is {objective_s:g}, but engine {label} needs {least_s:.3g} s for a typical request even when idle, "
                         "so admission control ignores this objective; raise it, or use a faster engine",
                         logging.WARNING,
@@ -391,14 +445,17 @@ class EngineManager:
 
         errors   UserError
         """
-        engines = [one for one in self.engines if name is None or name.rstrip("/") in (one.settings.label, one.settings.url)]
+        engines = [one for one in self._present if name is None or name.rstrip("/") in (one.settings.label, one.settings.url)]
+        engines += [slot for replicas in self.replica_sets if replicas.label == name for slot in replicas.engines]
         if not engines:
-            raise UserError(f"ENGINE: the node has no {name!r}; {suggest(str(name), (one.settings.label for one in self.engines))}")
+            raise UserError(
+                f"ENGINE: the node has no {name!r}; {suggest(str(name), (one.settings.label for one in self._present))}"
+            )
         for engine in engines:
             if engine.provider.is_paused != is_paused:
                 self._runner.dispatch(on.EnginePaused(engine.monitor.index, is_paused))
-                self._tell(f"engine {engine.settings.label} is {'paused' if is_paused else 'resumed'}")
-        self._state_file.save(self.engines)
+                self.tell(f"engine {engine.settings.label} is {'paused' if is_paused else 'resumed'}")
+        self._state_file.save(self._present)
         results = await asyncio.gather(*(engine.until_released() for engine in engines))
         if failed := [engine for engine, is_released in zip(engines, results, strict=True) if not is_released]:
             raise UserError("\n".join(f"engine {engine.settings.label} may still run: {engine.error}" for engine in failed))
@@ -410,19 +467,21 @@ class EngineManager:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
         view, now = self._runner.view, self._runner.clock.now()
         target = view.target_attainment()
-        for engine in self.engines:
+        engines = self._present
+        for engine in engines:
             engine.count()
         return {
-            "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in self.engines],
+            "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in engines],
+            "replica_sets": [replicas.report() for replicas in self.replica_sets],
             "forecasts": [row for engine, one in self._learners.items() for row in one.comparison.report(engine.settings.label)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
-            "capacity": view.capacity([*self._providers().values()], self._reserve.fallback),
+            "capacity": view.capacity([engine.provider for engine in engines], self._reserve.fallback),
             "learned_reserve_s": self._reserve.applied_s,
             "miss_cost": self._own_miss_cost,
         }
 
-    def _tell(self, text: str, level: int = logging.INFO) -> None:
+    def tell(self, text: str, level: int = logging.INFO) -> None:
         LOG.log(level, text)
         self._node.history.event(text)
 
@@ -443,6 +502,7 @@ def _report(engine: EngineController) -> dict[str, Any]:
     state, provider, load = engine.state, engine.provider, engine.provider.load.record
     return {
         "name": engine.settings.label,
+        "address": engine.monitor.address,
         "state": state,
         "would_release": bool(provider.node.withdrawn) and state == "serving",
         "error": str(engine.error) if engine.error else engine.monitor.error if state == "down" else None,
@@ -476,5 +536,10 @@ def _prefix(engine: EngineSettings) -> str:
     return f"engines[{engine.label}]" if engine.name else "engine"
 
 
-def _differences(old: EngineSettings, new: EngineSettings) -> list[str]:
-    return [f"{_prefix(old)}.{key}" for key, value in asdict(new).items() if value != getattr(old, key)]
+def _applied(old: EngineSettings, new: EngineSettings, profile: EngineProfile, waiting: list[str]) -> EngineSettings:
+    """Return `old` with the changes that a reload applies, and add the names of the others to `waiting`."""
+    applied = replace(old, **{name: getattr(new, name) for name in RELOADED_OF_ENGINE})
+    waiting += [f"{_prefix(applied)}.{key}" for key, value in asdict(new).items() if value != getattr(applied, key)]
+    if applied.profile == new.profile and engine_profile(applied) != profile:
+        waiting.append(f"{_prefix(applied)}.profile")
+    return applied

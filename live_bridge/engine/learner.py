@@ -114,7 +114,7 @@ class ProfileLearner:
         self._deferrals: deque[float] = deque(maxlen=_DEFERRALS)  # when requests waited for something else than capacity
         self._surprises: deque[Surprise] = deque(maxlen=_SURPRISES)
         self._fitted_s = self._compared_s = self._changed_s = -math.inf
-        self._has_fitted = self._is_on_trial = False
+        self._has_fitted = self._is_on_trial = self._was_saved = False
         self._tried_s = -math.inf  # when the latest trial at a replica's speed began
         self._trial_until_s = math.inf
         self._is_unstated = settings.engine.profile == defaults()["engine"]["profile"]
@@ -122,10 +122,26 @@ class ProfileLearner:
         self._slowed_s = runner.clock.now()
         if self._learns and (former := saved(settings)):
             self._guess = replace(self._guess, **{name: getattr(former, name) for name in COSTS})
+            self._was_saved = True
             self._tell(self._guess)
         self._profile = self._guess
         for engine in engines:
             engine.on_request = self._end_trial
+
+    def follow(self, engine: EngineMonitor, siblings: Iterable["ProfileLearner"]) -> None:
+        """Follow another replica in the same place, beginning at the median speed that its siblings have shown."""
+        self._end_trial()
+        self._engines, self._hits = [engine], CacheHits()
+        self._surprises.clear()
+        engine.on_request = self._end_trial
+        if learned := sorted(filter(None, (one.learned_profile for one in siblings)), key=_usual_s):
+            median = learned[(len(learned) - 1) // 2]
+            self._guess = self._profile = replace(self._guess, **{name: getattr(median, name) for name in COSTS})
+            self._tell(self._profile)
+
+    @property
+    def learned_profile(self) -> EngineProfile | None:
+        return self._profile if self._has_fitted or self._was_saved else None
 
     async def learn(self) -> None:
         """Compare the requests that have ended since the last time with their forecast, and fit the profile again."""

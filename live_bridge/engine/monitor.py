@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings
+from live_bridge.config import DNS_PREFIX, NodeSettings
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
 from live_bridge.engine.cache_hits import cached_part
@@ -109,7 +109,10 @@ class EngineMonitor:
         count       called with ok, unreachable, timeout, status, missing or bad after each scrape, and with
                     silent when /health does not answer either
         """
-        self.root = url.rstrip("/").removesuffix("/v1")
+        self.root = _root_of(url)
+        self.address: str | None = None
+        """The IP address of a replica. Requests go there, and name the host of `root` in Host and for TLS."""
+        self.replica_set: object | None = None
         self.index = 0
         """Its place among the node's engines."""
         self.settings: NodeSettings | None = None
@@ -176,10 +179,12 @@ class EngineMonitor:
         self._reserved_tokens, self._turn, self._freed = 0, asyncio.Lock(), asyncio.Event()
         self.turned: Callable[[], None] = lambda: None
         """Called when the engine stops answering."""
+        self.on_failure: Callable[[], None] = lambda: None
+        """Called when it has failed a request, before that is retried."""
 
     def configure(self, settings: NodeSettings) -> None:
         """Take the node's settings with this engine as `engine`, which may have a new address."""
-        self.settings, root = settings, settings.engine.url.rstrip("/").removesuffix("/v1")
+        self.settings, root = settings, _root_of(settings.engine.url)
         if root != self.root and settings.engine.kind != "fake":
             self.root, self._is_unknown = root, self._detects
             self._use(self.adapter)
@@ -187,6 +192,11 @@ class EngineMonitor:
     @property
     def label(self) -> str:
         return self.settings.engine.label if self.settings else self.root
+
+    @property
+    def endpoint(self) -> str:
+        """What tells a replica from the others that have had its index; empty for any other engine."""
+        return "" if self.replica_set is None else f"{self.root} at {self.address}"
 
     def listed_name(self, model: str) -> str:
         """Return the engine's name for a model or an alias; empty if it has none."""
@@ -577,7 +587,13 @@ class EngineMonitor:
             method, headers = "POST", [*JSON, *(headers or ())]
         async with asyncio.timeout(patience_s):
             with await self._client.request(
-                method, url, headers, body, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
+                method,
+                url,
+                headers,
+                body,
+                address=self.address,
+                connect_timeout_s=connect_timeout_s,
+                first_byte_timeout_s=patience_s,
             ) as reply:
                 return reply.status, await reply.body(ANSWER_BYTES)
 
@@ -615,6 +631,10 @@ class EngineMonitor:
         self.error = text
         if self.is_in_service:
             self._count(reason)
+
+
+def _root_of(url: str) -> str:
+    return url.removeprefix(DNS_PREFIX).rstrip("/").removesuffix("/v1")
 
 
 def engine_key(settings: NodeSettings) -> Headers:

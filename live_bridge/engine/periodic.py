@@ -134,7 +134,9 @@ class PeriodicTasks:
         self._report_states()
         for monitor in self._engines.monitors:
             reporter = self._reporters.get(monitor.index)
-            if reporter is None or reporter.monitor is not monitor:
+            if reporter and monitor.replica_set and monitor.replica_set is reporter.monitor.replica_set:
+                reporter.monitor = monitor  # the sizes that it has learned hold for the next replica
+            elif reporter is None or reporter.monitor is not monitor:
                 reporter = self._reporters[monitor.index] = LoadReporter(self._runner, monitor, monitor.settings or self._settings)
             reporter.report()
         is_down = view.is_down()

@@ -22,6 +22,8 @@ class EnginePool:
         self.monitors = list(engines)
         self.listed = list(engines)
         """The engines that have not been removed."""
+        self.unassigned: list[EngineMonitor] = []
+        """Replicas that are no engine now. They may still finish requests."""
         self._max_num_seqs = max_num_seqs
         self._holders: OrderedDict[str, EngineMonitor] = OrderedDict()
         self._turned: Callable[[], None] = lambda: None
@@ -35,6 +37,17 @@ class EnginePool:
         self.monitors[engine.index : engine.index + 1] = [engine]
         self.listed.append(engine)
         engine.turned = self._turned
+
+    def swap(self, former: EngineMonitor, engine: EngineMonitor) -> None:
+        """Put another replica in an engine's place."""
+        engine.index, engine.turned = former.index, self._turned
+        self.monitors[engine.index] = engine
+        self.listed[self.listed.index(former)] = engine
+
+    def forget(self, engine: EngineMonitor) -> None:
+        """Drop a replica that has left, with the responses that it stored."""
+        self.unassigned.remove(engine)
+        self._holders = OrderedDict((name, holder) for name, holder in self._holders.items() if holder is not engine)
 
     @property
     def first(self) -> EngineMonitor:
@@ -99,6 +112,11 @@ class EnginePool:
     def engine_of(self, job: InFlightRequest) -> EngineMonitor:
         return self.monitors[job.engine]
 
+    def engine_at(self, attempt: Attempt) -> EngineMonitor:
+        """Return the own engine that got an attempt, or else the one that has its index now."""
+        replicas = [*self.monitors, *self.unassigned] if attempt.endpoint else []
+        return next((one for one in replicas if one.endpoint == attempt.endpoint), self.monitors[int(attempt.executor)])
+
     def record(self, attempt: Attempt, engine: EngineMonitor) -> None:
         """Note what an attempt that has ended shows about its engine."""
         self.health.record(attempt, time.monotonic())
@@ -109,6 +127,7 @@ class EnginePool:
             self.drop(engine)
         if attempt.failure in (Failure.ERROR, Failure.UNREACHABLE):
             engine.wake()
+            engine.on_failure()
 
     def note_response(self, engine: EngineMonitor, beginning: bytes) -> None:
         """Remember which engine stores the response that begins so."""
@@ -137,7 +156,7 @@ class EnginePool:
         elsewhere   peers can, or an engine that the node would start
         """
         elsewhere = elsewhere or self.healthy
-        for engine in self.monitors:
+        for engine in (*self.monitors, *self.unassigned):
             has_spoken = engine.has_spoken()
             for job, execution in () if engine.may_finish or has_spoken else engine.executions.items():
                 if not job.is_answered and (elsewhere or job.sink is None):  # a peer's: the peer finds somebody

@@ -76,7 +76,7 @@ class ScheduledLoop(AttemptLoop):
             case Action.REPEAT:
                 job.set_assignment(Local())
             case Action.TRY_REPLICA:  # released ones remain an option, in case these are overloaded or go down
-                if not last.status:
+                if not last.status and last.endpoint == self.pool.engine_of(job).endpoint:
                     self.runner.dispatch(EngineAvoided(job.engine, self.pool.engine_of(job).stale_s))
                 preferred = self._preferred(candidates) or candidates.running
                 healthy = [index for index in preferred if index in candidates.healthy]

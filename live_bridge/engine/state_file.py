@@ -40,7 +40,8 @@ class StateFile:
 
     def missing(self, engines: Iterable[EngineSettings]) -> list[str]:
         """Return the URLs of the entries that belong to none of these engines."""
-        return sorted(self._entries.keys() - set(map(self._key, engines)))
+        listed = {self._key(engine).partition("#")[0] for engine in engines}  # the number of replicas may have changed
+        return sorted({key.partition("#")[0] for key in self._entries} - listed)
 
     def _key(self, engine: EngineSettings) -> str:
         return next((url for url, entry in self._entries.items() if entry.get("name") == engine.label), engine.identity)

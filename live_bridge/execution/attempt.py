@@ -47,6 +47,7 @@ class Attempt:
     executor: Executor = 0
     started_s: float = 0.0  # on the monotonic clock
     outcome: str = CANCELLED  # until it has another
+    endpoint: str = field(default="", kw_only=True)  # as in EngineMonitor
 
     # the answer so far
     first_s: float = 0.0  # market s of its first output; 0 = not yet
@@ -91,6 +92,11 @@ class Attempt:
     def peer(self) -> str:
         """Empty for an own engine."""
         return self.executor if isinstance(self.executor, str) else ""
+
+    @property
+    def target(self) -> Executor:
+        """The server that got it. Several replicas can have one engine's index in turn."""
+        return self.endpoint or self.executor
 
     @property
     def is_served(self) -> bool:

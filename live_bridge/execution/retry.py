@@ -111,7 +111,7 @@ def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: C
 def _after_engine(attempts: Sequence[Attempt], request: RequestTraits, candidates: Candidates, budget: RetryBudget) -> Step:
     last = attempts[-1]
     local = [one for one in attempts if not one.peer]
-    may_move = len({one.executor for one in local if one.was_received and not one.is_aborted}) < MAX_REFUSALS
+    may_move = len({one.target for one in local if one.was_received and not one.is_aborted}) < MAX_REFUSALS
     is_free = _is_free(last, candidates.running, candidates)
     if candidates.running and may_move and (is_free or not budget.is_spent):
         return Step(Action.TRY_REPLICA, uses_budget=not is_free)
@@ -201,7 +201,7 @@ def repeats(attempts: Sequence[Attempt]) -> int:
 
 def crashes(attempts: Sequence[Attempt]) -> int:
     """Count the executors that a request may have taken down."""
-    return len({one.executor for one in attempts if one.may_have_crashed})
+    return len({one.target for one in attempts if one.may_have_crashed})
 
 
 def were_engines_stopped(attempts: Sequence[Attempt]) -> bool:

@@ -193,6 +193,8 @@ def standby_for(policy: LoadedPolicy, terms: MarketConfig) -> Standby | None:
 def player_of(policy: LoadedPolicy, seen: Seen, standby: Standby | None = None, handed_over: Sequence[int] = ()) -> Policy:
     """In the open market, a policy without a price head plays at a fixed markup. `standby` plays the engines `handed_over`."""
     observation, mask = seen
+    if isinstance(policy.policy, OnnxPolicy) and policy.policy.memory:
+        policy.policy.memory.grow(len(observation))  # a replica set gains engines without a reload
     player = policy.player_for(observation.shape[-1]) if level_count(PRICE, mask.shape[-1]) > 0 else policy.player
     if standby is None or not handed_over:
         return player

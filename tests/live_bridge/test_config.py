@@ -148,7 +148,8 @@ def test_a_url_is_one_or_is_refused_with_its_key(key: str) -> None:
         assert node_settings(None, {key: url})
     for url in NO_URLS:
         [line] = errors({key: url})
-        assert line == f"command line: {key} must be http://HOST[:PORT] or https://HOST[:PORT], got {url!r}"
+        by_name = ", or either after dns+" if key == "engine.url" else ""
+        assert line == f"command line: {key} must be http://HOST[:PORT] or https://HOST[:PORT]{by_name}, got {url!r}"
 
 
 def test_every_url_to_join_is_looked_at() -> None:

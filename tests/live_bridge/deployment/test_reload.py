@@ -24,6 +24,7 @@ BASE = {"market": "open", "policy": RELEASES, "capacity": {"all_on_s": 0, "min_r
 HELD = {"capacity": {"all_on_s": 300}}
 PRICES = [{"model": "stub", "prompt": 20, "output": 80}]
 TIMEOUTS = {"start_timeout_s": 500, "stop_timeout_s": 50, "silence_timeout_s": 70, "max_turn_s": 9}
+SCALED = {"max_replicas": 1, "scale_command": ["true", "{replicas}"]}
 CHANGES = {
     # name: (changed settings, role, state of the engine); a role of None means that the reload is rejected
     "trained provider": (HELD | {"policy": "ppo_provider_v4"}, "provider", "serving"),
@@ -61,6 +62,7 @@ CHANGES = {
     "no key": ({"engine": {"api_key_file": None}}, "fleet", "released"),
     "address": ({"engine": {"url": "OTHER", "start_command": [], "stop_command": []}}, "router", "serving"),
     "replica": ({"engine": {"replicas": ["OTHER"]}}, "fleet", "released"),
+    "replica set": ({"engine": {"url": "dns+OTHER", "start_command": [], "stop_command": []} | SCALED}, "fleet", "released"),
     "central rule": ({"policy": "hpa"}, None, None),
     "market": ({"market": "quotes"}, None, None),
     "list beside one engine": ({"engines": ["OTHER"]}, None, None),

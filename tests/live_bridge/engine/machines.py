@@ -138,28 +138,38 @@ class VirtualNode:
         self.runner.dispatch(on.RequestArrived(request, PATIENT, 100, 10, is_patient=True, engines=pool.able(model)))
         answerer = None
         if await assignments.get() == Local():
-            machine = self.machines[pool.monitors[job.engine].settings.engine.name]
-            stops = machine.commands.count("stop")
-            with pool.monitors[job.engine].in_use():
-                await asyncio.sleep(takes_s)
-                while machine.hangs:
-                    await asyncio.sleep(1.0)
-            answerer = machine.name if machine.serves and machine.commands.count("stop") == stops else None
+            answerer = await self.execute(pool.monitors[job.engine], takes_s)
         del self.runner.jobs[request]
         self.runner.dispatch(on.RequestFinished(request, answerer is not None, 1.0))
         return answerer
+
+    async def execute(self, monitor, takes_s):
+        machine = self.machines[monitor.settings.engine.name]
+        stops = machine.commands.count("stop")
+        with monitor.in_use():
+            await asyncio.sleep(takes_s)
+            while machine.hangs:
+                await asyncio.sleep(1.0)
+        return machine.name if machine.serves and machine.commands.count("stop") == stops else None
 
 
 @asynccontextmanager
 async def virtual_node(folder, *machines, **capacity):
     made = VirtualNode(folder, machines, {f"capacity.{key}": value for key, value in capacity.items()})
-    with patch("live_bridge.engine.fleet.EngineDriver", made.driver), patch("os.fsync"):
+    with patch("live_bridge.engine.fleet.EngineDriver", made.driver):
+        async with running_node(made):
+            yield made
+
+
+@asynccontextmanager
+async def running_node(made):
+    with patch("os.fsync"):
         await made.fleet.open()
         periodic = PeriodicTasks(made.node, made.fleet.pool, report_states=made.fleet.look)
         await asyncio.sleep(0.01)
         async with asyncio.TaskGroup() as group, asyncio.timeout(20_000.0):
             ticks = [group.create_task(every(made.runner, 1.0, work, fail)) for work in (periodic.tick, made.fleet.tick)]
-            yield made
+            yield
             for task in ticks:
                 task.cancel()
         await made.fleet.close()

@@ -1,0 +1,303 @@
+"""Assigns the replicas behind one name to the node's engines, and asks for as many as the policy wants.
+
+The orchestrator chooses which replica ends. So the scheduler only knows numbered slots, and a slot whose replica leaves takes over
+that of a released one. Slots are reused, which bounds files, metric series and memory.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, Protocol
+
+from live_bridge.config import EngineSettings, NodeSettings
+from live_bridge.context import NodeContext
+from live_bridge.engine.driver import scale
+from live_bridge.engine.monitor import engine_key
+from live_bridge.engine.periodic import cancel_all, every
+from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.replicas.discovery import LOOKUP_S, Discovery, ReplicaMonitor
+from live_bridge.engine.replicas.scaler import Scaler
+from live_bridge.engine.replicas.slot import ReplicaSlot
+from live_bridge.engine.states import Wanted
+from live_bridge.errors import UserError
+from live_bridge.http.client import HttpClient
+
+_PROBE_S = 0.25
+"""Wall-clock seconds for which a change of addresses waits for probes, so that a new replica can replace an old one at once."""
+
+
+class Fleet(Protocol):
+    pool: EnginePool
+
+    def add_slot(self, replicas: "ReplicaSet") -> None: ...
+
+    def note_new_replica(self, slot: ReplicaSlot, replicas: "ReplicaSet") -> None: ...
+
+    def describe(self) -> None: ...
+
+    def tell(self, text: str, level: int) -> None: ...
+
+
+class ReplicaSet:
+    def __init__(self, settings: NodeSettings, node: NodeContext, client: HttpClient, fleet: Fleet) -> None:
+        """Take the node's settings with this set's entry as `engine`.
+
+        errors   UserError
+        """
+        self.settings, self._node, self._client, self._fleet = settings, node, client, fleet
+        self.slots: list[ReplicaSlot] = []
+        self.scaler = Scaler(lambda replicas: scale(self.settings, replicas), node.runner.clock, self._tell, self.wake)
+        self.is_scaled = self._should_scale
+        """Whether the slots follow the policy. Otherwise they follow the addresses."""
+        self._headers = engine_key(settings)
+        self._discovery = Discovery(self._monitor_at, self._monitor_at(None).root)
+        self._spares: list[ReplicaMonitor] = []  # in no slot
+        self._probes: dict[ReplicaMonitor, asyncio.Task[None]] = {}
+        self._tasks: list[asyncio.Task[None]] = []
+        self._woken = asyncio.Event()
+        self._last_wanted = self._max_replicas
+
+    @property
+    def label(self) -> str:
+        return self.settings.engine.label
+
+    @property
+    def engines(self) -> list[ReplicaSlot]:
+        return [slot for slot in self.slots if not slot.is_parked]
+
+    @property
+    def wanted(self) -> int:
+        return sum(slot.holds_replica or slot.wanted is Wanted.RUNNING for slot in self.engines)
+
+    @property
+    def _max_replicas(self) -> int:
+        return self.settings.engine.max_replicas or 0
+
+    @property
+    def _should_scale(self) -> bool:
+        return bool(self._max_replicas) and not (self.settings.capacity.dry_run or self.scaler.has_yielded)
+
+    # -- life cycle
+
+    async def open(self) -> int:
+        """Find the replicas that run; return the number of slots to begin with."""
+        await self._discovery.look_up()
+        self._discovery.update()
+        await asyncio.gather(*(monitor.probe() for monitor in self._spares))
+        self._discovery.update()
+        return self._max_replicas if self.is_scaled else max(sum(monitor.is_listed for monitor in self._spares), 1)
+
+    def next_monitor(self) -> ReplicaMonitor:
+        """Return what a new slot begins with."""
+        spare = self._best_spare()
+        if spare is None:
+            return self._monitor_at(None)
+        self._use(spare)
+        return spare
+
+    def start(self, failed: Callable[[BaseException], None]) -> None:
+        runner = self._node.runner
+        rounds = self._look_up, self._follow_slots  # the second runs forever, and is restarted after an error
+        self._tasks = [asyncio.create_task(every(runner, LOOKUP_S * runner.clock.time_scale, work, failed)) for work in rounds]
+
+    def configure(self, settings: NodeSettings, engine: EngineSettings) -> None:
+        """Take reloaded settings, of which `engine` are those that apply to this entry."""
+        was_dry_run, self.settings = self.settings.capacity.dry_run, replace(settings, engine=engine)
+        with suppress(UserError):  # the reload has checked the file
+            self._headers = engine_key(self.settings)
+        for monitor in self._spares:
+            monitor.headers = self._headers
+        for number, slot in enumerate(self.slots, 1):
+            slot.configure(engine.replica(number))
+        self.scaler.reset()
+        begins_dry_run = settings.capacity.dry_run and not was_dry_run
+        if begins_dry_run and self._max_replicas and not self.scaler.is_busy and self.wanted < self._max_replicas:
+            self.scaler.ask(self._max_replicas)  # bring back what the node has stopped
+        self.wake()
+
+    async def close(self) -> None:
+        """Leave the number of replicas as it is."""
+        tasks, self._tasks, self.is_scaled = self._tasks, [], False
+        await cancel_all([*tasks, *self._probes.values()])
+        await self.scaler.close()
+        for slot in self.slots:
+            slot.abort_stop()
+        for monitor in self._spares:
+            self._fleet.pool.forget(monitor)
+        self._spares.clear()
+
+    # -- the loops
+
+    def wake(self) -> None:
+        self._woken.set()
+
+    async def _follow_slots(self) -> None:
+        while True:
+            await self._woken.wait()
+            self._woken.clear()
+            self.reconcile()
+
+    async def _look_up(self) -> None:
+        await self._discovery.look_up()
+        self._discovery.update(expects_none=self.scaler.count == 0)
+        for monitor in self._spares:
+            if monitor not in self._probes:
+                self._probes[monitor] = asyncio.create_task(monitor.probe())
+                self._probes[monitor].add_done_callback(partial(self._end_probe, monitor))
+        if self._probes:
+            await asyncio.wait(self._probes.values(), timeout=_PROBE_S)
+        self.reconcile()
+
+    def _end_probe(self, monitor: ReplicaMonitor, _probe: object) -> None:
+        del self._probes[monitor]
+
+    def reconcile(self) -> None:
+        """Move slots and replicas towards each other, and their number towards the wanted one."""
+        if not self._tasks:
+            return
+        self._discovery.update(expects_none=self.scaler.count == 0)
+        if self.is_scaled != self._should_scale:
+            self._switch_mode()
+        self._assign()
+        self._resize()
+        self._share()
+        for slot in self.engines:
+            slot.step()
+        if self.is_scaled:
+            self._scale()
+        for monitor in [*filter(self._discovery.has_left, self._spares)]:
+            self._spares.remove(monitor)
+            self._fleet.pool.forget(monitor)
+            del self._discovery.monitors[str(monitor.address)]
+
+    def _switch_mode(self) -> None:
+        self.is_scaled = not self.is_scaled
+        self.scaler.count = None if self.is_scaled else self.scaler.count
+        for slot in self.slots:
+            slot.abort_stop()
+        if not self.is_scaled:
+            self._assign()
+            self._resize()
+        self._fleet.describe()
+
+    def _assign(self) -> None:
+        """Give the best spare replicas to the slots that have the worst."""
+        for slot in self.slots:
+            if not slot.is_vacant and not self._needs_replica(slot):
+                self._swap(slot, None)
+        for slot in sorted(filter(self._needs_replica, self.slots), key=lambda slot: slot.monitor.rank, reverse=True):
+            spare = self._best_spare()
+            is_lost = slot.monitor.has_ended if self.is_scaled else not slot.monitor.is_listed
+            if spare and spare.rank < slot.monitor.rank:
+                self._swap(slot, spare)
+            elif is_lost and not slot.is_vacant:
+                self._swap(slot, None)
+
+    def _needs_replica(self, slot: ReplicaSlot) -> bool:
+        return slot.holds_replica if self.is_scaled else not slot.is_parked
+
+    def _resize(self) -> None:
+        """Keep max_replicas engines, or else one for each address, and at least one."""
+        for number, slot in enumerate(self.slots, 1):
+            if self.is_scaled:
+                is_surplus = number > self._max_replicas
+            else:
+                is_surplus = slot.is_vacant and not slot.provider.is_paused and len(self.engines) > 1
+            if is_surplus and not slot.is_parked:
+                slot.park()
+                self.wake()
+        while self._lacks_engine():
+            parked = next((slot for slot in self.slots if slot.is_parked), None)
+            if parked is None:
+                self._fleet.add_slot(self)
+                continue
+            if not self.is_scaled:
+                self._swap(parked, self._best_spare())
+            parked.unpark(is_released=self.is_scaled)
+
+    def _lacks_engine(self) -> bool:
+        if self.is_scaled:
+            return len(self.engines) < self._max_replicas
+        return self._best_spare() is not None and not all(slot.provider.is_paused for slot in self.engines)
+
+    def _share(self) -> None:
+        """Keep slots without a replica up to date with the others."""
+        sibling = self._sibling()
+        for slot in self.slots:
+            if slot.is_vacant and sibling:
+                slot.monitor.resemble(sibling)
+            if slot.is_vacant and not (slot.is_parked or self.is_scaled):
+                slot.monitor.error = self._discovery.error
+
+    def _scale(self) -> None:
+        self._last_wanted = self.wanted
+        errors = (f"{one.address}: {one.error}" for one in self._spares if one.is_listed and one.error and not one.alive)
+        self.scaler.step(
+            self._last_wanted,
+            self._discovery.running,
+            is_overdue=any(slot.is_vacant and slot.provider.node.overdue for slot in self.engines),
+            surplus_s=self.settings.engine.stop_timeout_s * self._node.runner.clock.time_scale,
+            hint=next(errors, ""),
+        )
+
+    # -- replicas
+
+    def _monitor_at(self, address: str | None) -> ReplicaMonitor:
+        node = self._node
+        monitor = ReplicaMonitor(self.settings, self._client, node.runner.clock, self._headers, node.metrics.reading, address)
+        monitor.replica_set, monitor.on_failure = self, self.reconcile
+        if sibling := self._sibling() or next((slot.monitor for slot in self.slots), None):
+            monitor.resemble(sibling)
+        if address is not None:
+            self._keep(monitor)
+        return monitor
+
+    def _sibling(self) -> ReplicaMonitor | None:
+        """Return the newest replica that serves."""
+        serving = [slot.monitor for slot in self.slots if slot.monitor.alive and slot.monitor.models]
+        return max(serving, key=lambda monitor: monitor.found_s, default=None)
+
+    def _best_spare(self) -> ReplicaMonitor | None:
+        usable = [one for one in self._spares if one.is_listed and (one.alive if self.is_scaled else one.is_probed)]
+        return min(usable, key=lambda monitor: monitor.rank, default=None)
+
+    def _keep(self, monitor: ReplicaMonitor) -> None:
+        self._spares.append(monitor)
+        self._fleet.pool.unassigned.append(monitor)
+
+    def _use(self, monitor: ReplicaMonitor) -> None:
+        self._spares.remove(monitor)
+        self._fleet.pool.unassigned.remove(monitor)
+
+    def _swap(self, slot: ReplicaSlot, spare: ReplicaMonitor | None) -> None:
+        former, monitor = slot.monitor, spare or self._monitor_at(None)
+        if spare:
+            self._use(spare)
+            self._fleet.tell(f"engine {slot.settings.label} is now at {spare.address}", logging.INFO)
+        else:
+            monitor.resemble(former)
+        if not (spare or self.is_scaled or slot.is_parked):
+            self._fleet.tell(f"engine {slot.settings.label} at {former.address} has left", logging.INFO)
+        if not slot.is_vacant:
+            self._keep(former)
+        self._fleet.pool.swap(former, monitor)
+        slot.take(monitor)
+        self._fleet.note_new_replica(slot, self)
+
+    # -- for the operator
+
+    def report(self) -> dict[str, Any]:
+        return {
+            "name": self.label,
+            "url": self.settings.engine.url,
+            "wanted": self._last_wanted if self._max_replicas and not self.settings.capacity.dry_run else None,
+            "running": self._discovery.running,
+            "max_replicas": self._max_replicas or None,
+            "error": self.scaler.error,
+        }
+
+    def _tell(self, text: str, level: int) -> None:
+        self._fleet.tell(f"replica set {self.label}: {text}", level)
