@@ -104,9 +104,10 @@ def test_a_rollout_fails_no_request_and_the_node_does_not_interfere(node):
 def test_without_the_role_the_node_says_so_once_and_serves(node):
     error = soon(lambda: replica_set(node)["error"])
     print(f"\n{error}")
-    assert "forbidden" in error.lower()
+    assert "cannot set 3 replicas" in error
     assert chat(node.ip, node.key).error is None
-    assert len(warnings_about(node, "orbidden")) == 1
+    assert len(warnings_about(node, "replicas")) == 1
+    assert node.log().count("is forbidden") == 1
     assert node.replicas() == 1
 
 
@@ -116,7 +117,7 @@ def test_a_pending_pod_gets_one_message_until_a_gpu_is_free(node):
     print(f"\n{error}")
     assert "pending" in error.lower()
     assert chat(node.ip, node.key).error is None
-    assert len(warnings_about(node, "ending")) == 1
+    assert len(warnings_about(node, "replicas")) == 1
     assert (node.replicas(), replica_set(node)["running"]) == (3, 2)
     node.offer_gpus(3)
     node.wait_for_engines(3)
