@@ -67,6 +67,14 @@ groups:
           summary: 'The engine {{ $labels.engine }} of {{ $labels.instance }} fails requests that retries then serve'
           description: *doctor
 
+      - alert: WWWServeReplicasDoNotScale
+        expr: wwwserve_replica_set_fault == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot set the number of replicas of {{ $labels.replica_set }}'
+          description: *doctor
+
       - alert: WWWServeLedgerUnavailable
         expr: wwwserve_fault{cause="ledger"} == 1
         for: 2m

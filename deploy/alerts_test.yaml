@@ -96,3 +96,18 @@ tests:
             exp_annotations:
               summary: The default provider has decided for an hour at lasting, in place of its policy
               description: Fine-tune the policy for this traffic. `live_bridge doctor` names the inputs outside its training.
+
+  - name: a replica set alerts while its fault lasts
+    interval: 1m
+    input_series:
+      - {series: 'wwwserve_replica_set_fault{instance="ann", replica_set="vllm"}', values: 0x9 1x9 0x9}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: WWWServeReplicasDoNotScale}
+      - eval_time: 17m
+        alertname: WWWServeReplicasDoNotScale
+        exp_alerts:
+          - exp_labels: {instance: ann, replica_set: vllm, severity: warning}
+            exp_annotations:
+              summary: ann cannot set the number of replicas of vllm
+              description: Run `live_bridge doctor` on that node for the cause.
+      - {eval_time: 22m, alertname: WWWServeReplicasDoNotScale}

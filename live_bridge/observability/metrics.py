@@ -74,6 +74,12 @@ _OF_ENGINES = (
     (CounterMetricFamily, "starts", "starts", "Starts of an engine by the node, also failed and aborted ones."),
     (CounterMetricFamily, "failures", "failures", "Failed starts and stops, and crashes of an engine that the node restarts."),
 )
+_OF_REPLICA_SETS = (
+    ("wanted_replicas", "wanted", "Replicas that the node wants; absent without scale_command, and in a dry run."),
+    ("running_replicas", "running", "Replicas that the name lists, and that answer."),
+    ("max_replicas", "max_replicas", "The setting max_replicas; absent without it."),
+    ("fault", "has_error", "1 while a replica stays pending, scale_command fails, or another autoscaler sets the number."),
+)
 _OF_CAPACITY = {
     "demand": "Capacity that the current demand takes, in average engines of the market or the fleet.",
     "required": "Capacity that the market's reserve or the fleet's floor requires, in average engines.",
@@ -173,7 +179,18 @@ class _Engines(Collector):
             families.append(family)
         spent = CounterMetricFamily("wwwserve_engine_cost", "Cost of all engines by cost_per_hour.", cost.get("spent", 0.0))
         always_on = CounterMetricFamily("wwwserve_engine_always_on_cost", "The same without releases.", cost.get("always_on", 0.0))
-        return [*families, spent, always_on, *self._forecasts()]
+        return [*families, spent, always_on, *self._replica_sets(), *self._forecasts()]
+
+    def _replica_sets(self) -> list[Metric]:
+        rows = [row | {"has_error": bool(row["error"])} for row in self.report.get("replica_sets", ())]
+        families: list[Metric] = []
+        for name, key, meaning in _OF_REPLICA_SETS:
+            family = GaugeMetricFamily(f"wwwserve_replica_set_{name}", meaning, labels=("replica_set",))
+            for row in rows:
+                if row[key] is not None:
+                    family.add_metric((row["name"],), row[key])
+            families.append(family)
+        return families
 
     def _forecasts(self) -> list[Metric]:
         means = {
@@ -431,6 +448,11 @@ class NodeMetrics:
     def engine_fault(self, engine: str, status: int) -> None:
         self._engine_faults[engine, str(status)] += 1
 
+    def _drop_faults_of_removed_engines(self, engines: Iterable[Mapping[str, Any]]) -> None:
+        names = {engine["name"] for engine in engines}
+        for labels in [labels for labels in self._engine_faults if labels[0] not in names]:
+            del self._engine_faults[labels]
+
     def kept(self, reason: str) -> None:
         self._kept[(reason,)] += 1
 
@@ -516,6 +538,8 @@ class NodeMetrics:
     def render(self, levels: GaugeValues) -> bytes:
         """Return all metrics in Prometheus' text format."""
         self._engines.report = levels.fleet
+        if "engines" in levels.fleet:
+            self._drop_faults_of_removed_engines(levels.fleet["engines"])
         self._target.set((levels.fleet.get("target") or {}).get("attainment", self.target_attainment))
         self._in_flight.set(levels.in_flight)
         self._queue.set(levels.queued)

@@ -311,6 +311,9 @@ class NodeStatus:
         for check, text in self.problems.faults_by_check().items():
             fault = faults.get(check, "")
             faults[check] = text if fault in text else f"{fault}; {text}"
+        replica_sets = self._engines().get("replica_sets", ())
+        if errors := [f"{row['name']}: {row['error']}" for row in replica_sets if row["error"]]:
+            faults["replicas"] = "; ".join(errors)
         return faults | ({"credit": self.lack_of_credit()} if self._credit() == "exhausted" else {})
 
     def arrived(self) -> None:
@@ -388,7 +391,9 @@ class NodeStatus:
     def _fleet(self) -> dict[str, Any]:
         """Return the engines' report, with the forecasts of sizes before those of their speeds."""
         report = self._engines()
-        return report | {"forecasts": [*self.forecasts.report(), *report.get("forecasts", ())]}
+        names = {engine["name"] for engine in report.get("engines", ())}
+        speeds = [row for row in report.get("forecasts", ()) if row["subject"] in names]  # not of replicas that have left
+        return report | {"forecasts": [*self.forecasts.report(), *speeds]}
 
     def totals(self) -> dict[str, int]:
         """Return the requests since the start of the node."""

@@ -60,7 +60,8 @@ def metrics_table() -> str:
             metrics.request(outcome, 0.0, None, 1.0, TIER_NAMES[-1], Usage(ANY, ANY, 0, 0, is_delegated))
     engine = defaultdict[str, object](int, name=ANY, state="", models=[ANY])
     forecasts = [defaultdict[str, object](int, quantity=quantity, subject=ANY) for quantity in (PROMPT, ANSWER, SPEED)]
-    metrics.render(GaugeValues(0, 0, 0, 0, {}, {"engines": [engine], "forecasts": forecasts}))
+    fleet = {"engines": [engine], "replica_sets": [defaultdict[str, object](int, name=ANY)], "forecasts": forecasts}
+    metrics.render(GaugeValues(0, 0, 0, 0, {}, fleet))
     rows = []
     for family in metrics.registry.collect():
         if not family.name.startswith(OURS):

@@ -9,11 +9,12 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from live_bridge.observability.metrics import ABANDONED, ANSWERS, FAILURES, OUTCOMES, GaugeValues, NodeMetrics, Usage
-from tests.live_bridge.observability.helpers import IDLE, samples
+from tests.live_bridge.observability.helpers import IDLE, Scene, samples
 
 ROOT = Path(__file__).parents[3]
 DASHBOARD = ROOT / "deploy" / "grafana.json"
 FUNCTIONS = set("sum rate increase histogram_quantile max min avg by le clamp_max clamp_min vector or and on without".split())
+REPLICA_SET = {"name": "vllm", "wanted": 3, "running": 2, "max_replicas": 4, "error": "a pod is pending"}
 
 
 def moved(metrics, action):
@@ -216,7 +217,8 @@ def test_every_query_of_the_dashboard_names_metrics_and_labels_that_a_node_shows
     means = {"subject": "m", "forecast": 1.0, "measured": 1.0, "warning": None}
     forecasts = [{"quantity": quantity, **means} for quantity in ("prompt_tokens", "answer_tokens", "token_seconds")]
     labels = {}
-    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, {"engines": engines, "capacity": capacity, "forecasts": forecasts})):
+    fleet = {"engines": engines, "capacity": capacity, "forecasts": forecasts, "replica_sets": [REPLICA_SET]}
+    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, fleet)):
         labels.setdefault(key[0], set()).update(name for name, _ in key[1:])
     dashboard = json.loads(DASHBOARD.read_text(encoding="utf-8"))
     found = list(targets(dashboard["panels"]))
@@ -258,3 +260,32 @@ def test_a_whole_answer_is_counted_apart_from_first_tokens():
     changes = moved(metrics, lambda: metrics.request("success", 9.0, 9.0, 200.0, "flex", stream=False))
     assert changes["wwwserve_time_to_first_token_seconds_sum", ("stream", "false")] == 9.0
     assert not any(("stream", "true") in key for key in changes)
+
+
+def test_a_replica_set_that_only_routes_has_no_wanted_number():
+    routed = {"name": "routed", "wanted": None, "running": 1, "max_replicas": None, "error": None}
+    shown = samples(NodeMetrics(), IDLE._replace(fleet={"replica_sets": [REPLICA_SET, routed]}))
+    prefix = "wwwserve_replica_set_"
+    assert {(key[1][1], key[0].removeprefix(prefix)): value for key, value in shown.items() if key[0].startswith(prefix)} == {
+        ("vllm", "wanted_replicas"): 3,
+        ("vllm", "running_replicas"): 2,
+        ("vllm", "max_replicas"): 4,
+        ("vllm", "fault"): 1,
+        ("routed", "running_replicas"): 1,
+        ("routed", "fault"): 0,
+    }
+
+
+def test_a_removed_engine_leaves_no_series():
+    scene = Scene()
+    forecasts = []
+    for name in ("stays", "left"):
+        scene.metrics.engine_fault(name, 500)
+        forecasts.append({"quantity": "token_seconds", "subject": name, "forecast": 1.0, "measured": 1.0, "warning": None})
+    scene.node_status.show_engines(
+        lambda: {"engines": [{"name": "stays", "state": "serving", "models": []}], "forecasts": forecasts}
+    )
+    shown = samples(scene.metrics, scene.node_status.levels())
+    assert shown["wwwserve_engine_faults_total", ("engine", "stays"), ("status", "500")] == 1
+    assert shown["wwwserve_forecast_token_seconds", ("engine", "stays"), ("source", "measured")] == 1
+    assert not [key for key in shown if "left" in dict(key[1:]).values()]

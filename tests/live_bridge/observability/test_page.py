@@ -486,6 +486,21 @@ def test_a_lone_node_shows_its_day_its_savings_and_reasons_in_place_of_the_marke
     look(browser, scene, lone)
 
 
+def test_a_replica_set_shows_wanted_against_running_its_addresses_and_its_error_once(browser):
+    engine = {"name": "vllm-1", "address": "10.0.0.7", "state": "serving", "models": ["m"], "kv_usage": 0.0}
+    scaled = {"name": "vllm", "wanted": 2, "running": 1, "max_replicas": 3, "error": "a pod is pending"}
+    routed = {"name": "other", "wanted": None, "running": 4, "max_replicas": None, "error": None}
+    snapshot = small()
+    snapshot["me"] |= {"engines": [engine], "replica_sets": [scaled, routed], "cost": {}}
+
+    async def scene(page, feed, address):
+        body = await page.evaluate("document.body.innerText")
+        for content in ("vllm: 1 running, 2 wanted, at most 3", "other: 4 running; the node only", "10.0.0.7", "a pod is pending"):
+            assert body.count(content) == 1
+
+    look(browser, scene, snapshot)
+
+
 def test_before_the_first_snapshot_the_page_says_that_it_waits(browser):
     async def scene(page, feed, address):
         await until(page, "document.querySelector('#news').textContent.includes('waiting for the first update')")
