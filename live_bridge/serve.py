@@ -62,7 +62,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--engine",
         metavar="URL",
         action="append",
-        help="an engine's URL, or `fake` or `paced` for one without a GPU; may be repeated",
+        help="an engine's URL, dns+URL for an engine at each address of its host, or `fake` or `paced` for one without a GPU; "
+        "may be repeated",
     )
     parser.add_argument(
         "--join", metavar="TOKEN|URL", action="append", help="an invite, or the URL of a node; URLs may be repeated"

@@ -15,6 +15,7 @@ from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.replicas.replica_set import ReplicaSet
 from live_bridge.execution.request import MESSAGES, PATHS
 from live_bridge.factory import LedgerHandle
 from live_bridge.http.server import Response, new_request_id, send_error
@@ -235,11 +236,13 @@ class Router:
         parts = []
         for engine in engines:
             name = f"engine {engine.label}" if len(engines) > 1 else "the engine"
-            if self._node.runner.view.is_paused([engine.index]):
+            if isinstance(engine.replica_set, ReplicaSet):
+                parts.append(_why_no_replica(engine.replica_set))
+            elif self._node.runner.view.is_paused([engine.index]):
                 parts.append(f"{name} is paused; run `live_bridge resume`")
             else:
                 parts.append(f"{name} does not answer: {engine.error or 'see `live_bridge doctor`'}")
-        return "; ".join(parts)
+        return "; ".join(dict.fromkeys(parts))
 
     def _can_wait(self, engine: int) -> bool:
         return not self._node.runner.view.is_down([engine])
@@ -267,3 +270,11 @@ class Router:
         info = {"id": identity.id, "public": identity.public.hex(), "network": network, "address": address, "ledger": ledger_url}
         settings = shared_settings(self._node.settings, self._node.runner.config.terms)
         response.send(200, JSON, orjson.dumps(info | {"settings": settings} | ({"invite_only": True} if self._intercept else {})))
+
+
+def _why_no_replica(replicas: ReplicaSet) -> str:
+    unpaused = [slot for slot in replicas.engines if not slot.provider.is_paused]
+    if not unpaused:
+        return f"the replicas of {replicas.label} are paused; run `live_bridge resume`"
+    reasons = replicas.scaler.error, *(slot.monitor.error for slot in unpaused)
+    return f"no replica of {replicas.label} answers: {next(filter(None, reasons), 'see `live_bridge doctor`')}"

@@ -5,6 +5,7 @@ import asyncio
 import os
 import shlex
 import sys
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import chdir, suppress
 from dataclasses import asdict
@@ -16,7 +17,7 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import NETWORK_FILE, EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
+from live_bridge.config import DNS_PREFIX, NETWORK_FILE, EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import node_settings
@@ -25,13 +26,16 @@ from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_no
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.limits import make_or_buy_report
 from live_bridge.engine.log_files import last_lines
+from live_bridge.engine.monitor import EngineMonitor, engine_key
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.process import check_paced
+from live_bridge.engine.replicas.discovery import Discovery, ReplicaMonitor
 from live_bridge.engine.state_file import StateFile
 from live_bridge.engine.vllm_args import flags, switch
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.http.types import ConnectFailed, HttpError
+from live_bridge.http.connecting import resolve
+from live_bridge.http.types import ConnectFailed, HttpError, parse_url
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json
 from live_bridge.ledger.store import StoreError
@@ -51,6 +55,8 @@ LOOK_UP_S = 2.0
 MOST_CLOCKS = 8
 """Number of known peers whose clocks are compared."""
 add_arguments = serve.add_arguments
+Check = tuple[str, str, Callable[[], Awaitable[str]]]
+"""A name, the subject that begins its lines, and the function. One that returns nothing has no line."""
 
 
 class CheckWarning(Warning):
@@ -66,10 +72,18 @@ def run(args: argparse.Namespace) -> int:
         if stored := stored_overrides(data_dir):
             given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
             directory = working_directory(data_dir)
+            if "engines" in given:
+                given["engines"] = _without_repeated_replicas(given["engines"])
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
         return asyncio.run(examine(node_settings(args.config, given)))
+
+
+def _without_repeated_replicas(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """A data folder describes each replica, but settings list their set once."""
+    by_set = {one["url"] if one.get("url", "").startswith(DNS_PREFIX) else number: one for number, one in enumerate(entries)}
+    return [*by_set.values()]
 
 
 async def examine(settings: NodeSettings) -> int:
@@ -78,7 +92,7 @@ async def examine(settings: NodeSettings) -> int:
     errors   ConfigError, UserError, ApiKeysError for settings that cannot be used
     """
     load_terms(settings.market)
-    engines = settings.per_engine()
+    engines = settings.per_entry()
     for one in engines:
         load_profile(one.engine.profile)
     factory.api_keys(settings)
@@ -87,8 +101,9 @@ async def examine(settings: NodeSettings) -> int:
     status = 0
     async with HttpClient(trust=trust) as client:
         doctor = Doctor(settings, client)
-        checks: list[tuple[str, str, Callable[[], Awaitable[str]]]] = [("node", "", doctor.node)]
-        checks += [("engine", f"{one.engine.label}: " if len(engines) > 1 else "", partial(doctor.engine, one)) for one in engines]
+        checks: list[Check] = [("node", "", doctor.node)]
+        for of_entry in await asyncio.gather(*(doctor.engine_checks(one, is_named=len(engines) > 1) for one in engines)):
+            checks += of_entry
         checks += [("aliases", "", doctor.aliases)] if any(one.engine.aliases for one in engines) else []
         others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users, doctor.load
         checks += [(check.__name__, "", check) for check in others]
@@ -97,7 +112,7 @@ async def examine(settings: NodeSettings) -> int:
         checks += [("trade", "", doctor.trade), ("network", "", doctor.network)] if settings.is_invite_only else []
         for name, subject, check in checks:
             try:
-                lines = [("ok", await check())]
+                lines = [("ok", text)] if (text := await check()) else []
             except CheckWarning as warning:
                 lines = [("warn", text) for text in warning.args]
             except failures as error:
@@ -144,6 +159,20 @@ def _lacks_sleep_flag(engine: EngineSettings, args: list[str]) -> bool:
     return engine.release == "sleep" and not (switch(args, "enable-sleep-mode") or switch(args, "enable-cumem-allocator"))
 
 
+async def _check_single_address(engine: EngineSettings) -> str:
+    """One host may have an address of each IP version."""
+    host = parse_url(engine.url).host
+    with suppress(OSError, UnicodeError):  # the engine's own check reports it
+        addresses = await asyncio.wait_for(resolve(host), LOOK_UP_S)
+        count = max(Counter(":" in address for address in addresses).values(), default=0)
+        if count > 1:
+            raise CheckWarning(
+                f"{host} has {count} addresses, but the node takes them for one engine; "
+                f"if each is a replica, write {DNS_PREFIX}{engine.url}"
+            )
+    return ""
+
+
 class Doctor:
     """The checks of one node. Each returns what it has found, or raises an error that says what to do."""
 
@@ -172,6 +201,67 @@ class Doctor:
         reload = status.get("last_reload") or {}
         is_incomplete = reload.get("result") == "rejected" or reload.get("needs_restart")
         return f"answers at {url}" + (f"; its last SIGHUP ended with {reload['message']!r}" if is_incomplete else "")
+
+    async def engine_checks(self, settings: NodeSettings, *, is_named: bool) -> list[Check]:
+        """Return the checks of `settings.engine`. A replica set has one for itself, and one for each address."""
+        engine = settings.engine
+        subject = f"{engine.label}: " if is_named or engine.is_replica_set else ""
+        if not engine.is_replica_set:
+            checks: list[Check] = [("engine", subject, partial(self.engine, settings))]
+            is_own = engine.is_fake or engine.is_launched
+            return checks if is_own else [*checks, ("engine", subject, partial(_check_single_address, engine))]
+        discovery = await self._discover(settings)
+        listed = [monitor for _, monitor in sorted(discovery.monitors.items()) if monitor.is_listed]
+        checks = [("engine", f"{engine.label} at {one.address}: ", partial(self._replica, settings, one)) for one in listed]
+        return [("engine", subject, partial(self._replica_set, settings, discovery)), *checks]
+
+    async def _discover(self, settings: NodeSettings) -> Discovery:
+        """Find and probe the replicas as a starting node does."""
+        monitor_at = partial(ReplicaMonitor, settings, self._client, Clock(), engine_key(settings), lambda _: None)
+        discovery = Discovery(monitor_at, monitor_at(None).root)
+        await discovery.look_up()
+        discovery.update()
+        await asyncio.gather(*(monitor.poll() for monitor in discovery.monitors.values()))
+        discovery.update()
+        return discovery
+
+    def _reported_set(self, engine: EngineSettings) -> dict[str, Any]:
+        return next((row for row in (self._status or {}).get("replica_sets", ()) if row["name"] == engine.label), {})
+
+    def _reported_replicas(self, engine: EngineSettings) -> dict[int, dict[str, Any]]:
+        """Return the running node's engines of a replica set, by their number."""
+        rows = ((*row["name"].rpartition("-"), row) for row in (self._status or {}).get("engines", ()))
+        return {int(number): row for label, _, number, row in rows if label == engine.label and number.isdecimal()}
+
+    async def _replica_set(self, settings: NodeSettings, discovery: Discovery) -> str:
+        """Compare the wanted replicas with those that run. It never runs scale_command."""
+        engine, report = settings.engine, self._reported_set(settings.engine)
+        if error := report.get("error"):
+            log = settings.engine_file(COMMAND_LOGS["scale_command"])
+            said = last_lines(log, 1)[:200] if log.name in error else ""
+            raise UserError(error + (f"; it ends with {said!r}" if said else ""))
+        self._check_objectives(settings.replica(1))
+        running = report.get("running", discovery.running)
+        text = f"replicas running: {running}"
+        if paused := sum(row["state"] == "paused" for row in self._reported_replicas(engine).values()):
+            return f"{text}, paused: {paused}; `live_bridge resume` ends that"
+        if report.get("wanted") is not None:
+            return f"{text}, wanted: {report['wanted']}, at most: {report['max_replicas']}"
+        if not report and engine.max_replicas and not settings.capacity.dry_run:
+            caveat = f"; {discovery.host} has no address, which is right only if it is scaled to zero" if discovery.error else ""
+            return f"{text}; the node will ask for {engine.max_replicas}{caveat}"
+        if not running:
+            raise UserError(discovery.error or "no replica answers; start one, or check the port in engine.url")
+        return f"{text}; the node only routes"
+
+    async def _replica(self, settings: NodeSettings, monitor: ReplicaMonitor) -> str:
+        rows = self._reported_replicas(settings.engine)
+        if monitor.alive:
+            number = next((number for number, row in rows.items() if row["address"] == monitor.address), 1)
+            return await self._describe_engine(settings.replica(number), monitor)
+        if monitor.is_draining or any(row["state"] in ("starting", "stopping") for row in rows.values()):
+            raise CheckWarning(f"{monitor.error}; it may be starting or stopping")
+        raise UserError(str(monitor.error))
 
     async def engine(self, settings: NodeSettings | None = None) -> str:
         """Read an engine's metrics as the node does; `settings` has that engine as `engine`."""
@@ -221,7 +311,8 @@ class Doctor:
     async def aliases(self) -> str:
         """Compare the aliases with the models that the engines list, or listed when they last ran."""
         monitors, state_file = [], StateFile(Path(self._settings.data_dir))
-        for settings in self._settings.per_engine():
+        for entry in self._settings.per_entry():
+            settings = entry.replica(1) if entry.engine.is_replica_set else entry
             monitor = factory.monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
             monitor.settings, monitor.models = settings, state_file.entry(settings.engine).get("models", {})
             if settings.engine.kind != "fake":
@@ -252,6 +343,10 @@ class Doctor:
             must_start = monitor.is_absent and not (is_asleep or settings.engine.can_restart or "; " in str(monitor.error))
             advice = "; start the engine, or let the node do so with engine.launch_model" if must_start else ""
             raise UserError(f"engine.url: {monitor.error}{advice}")
+        return await self._describe_engine(settings, monitor)
+
+    async def _describe_engine(self, settings: NodeSettings, monitor: EngineMonitor) -> str:
+        """Check an engine that answers."""
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")
         if settings.engine.release == "sleep" and (await monitor.ask(f"{monitor.root}/is_sleeping"))[0] != 200:

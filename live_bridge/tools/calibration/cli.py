@@ -24,6 +24,7 @@ from live_bridge.tools.calibration import load_test
 from live_bridge.tools.calibration.load_test import LatencySummary, TimedRequest
 from live_bridge.tools.calibration.probe import MIN_BATCHED_TOKENS, MOST_PLACES, HttpProbe, Probe, ProbeError
 from live_bridge.tools.calibration.sweep import AsyncLimits, Coefficients, Limits, decode_step, fit, measure, run_together
+from live_bridge.tools.single_engine import refuse_replica_sets
 from wwwserve.market.profile import EngineProfile
 
 DRIFT = 0.1
@@ -195,6 +196,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the calibration; return 1 when the engine cannot be measured, or has changed during the measurement."""
+    refuse_replica_sets("command line: url", args.url)
     try:
         found, source = run_loop(_run(args))
     except (ProbeError, MetricsError, OSError) as error:

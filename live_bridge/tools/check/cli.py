@@ -33,6 +33,7 @@ from live_bridge.tools.check.steps import Result, Steps, planning_step, read_obs
 from live_bridge.tools.cluster import cluster_config, hardware, real_engines
 from live_bridge.tools.cluster.local_cluster import on_signals, scratch_folder
 from live_bridge.tools.compare import behaviour
+from live_bridge.tools.single_engine import refuse_replica_sets
 from wwwserve.conf import ConfigError
 from wwwserve.reserve_model import FALLBACK
 
@@ -209,6 +210,7 @@ def _launched(args: argparse.Namespace, folder: Path, market: cluster_config.Clu
 
 def _running(text: str, market: cluster_config.ClusterConfig) -> list[engines.Engine]:
     urls = [url.rstrip("/").removesuffix("/v1") for url in _list("--urls", text)]
+    refuse_replica_sets("command line: --urls", *urls)
     if len(set(urls)) < len(urls):
         raise ConfigError(f"command line: --urls must name each server once, got {text}")
     running = asyncio.run(engines.at_urls(urls, market.overrides))

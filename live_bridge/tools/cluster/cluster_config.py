@@ -24,6 +24,7 @@ from live_bridge.engine.reserve import save_histories
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.cluster.local_cluster import NodeProcess, node, reserve_ports
+from live_bridge.tools.single_engine import refuse_replica_sets
 from live_bridge.tools.traffic.scenario import Episode, ProviderSpec, simulate
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider
 from wwwserve.agents.policies.serving_setup import NODE_WORD as NODE_WORD  # noqa: PLC0414 - programs import these from here
@@ -163,6 +164,7 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     errors   ConfigError
     """
     urls = _list(args.urls)
+    refuse_replica_sets("command line: --urls", *urls)
     engines = _read_engines(args.engines) if getattr(args, "engines", None) else ()
     kind = next((one["kind"] for one in engines if not _settings_of(one).is_fake), args.engine)
     fake = kind == "fake"
@@ -202,6 +204,7 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     others = [word for word in args.settings if word not in mine]
     words += _without_slowdown(others) if fake and not engines else others
     overrides = {key: parse_value(NODE_WORD + key, value) for key, _, value in pairs}
+    refuse_replica_sets(f"command line: {NODE_WORD}engine.url", overrides.get("engine.url"))
     return ClusterConfig(
         kind, time_scale, nodes, urls, args.launch_model, overrides, tuple(words), engines, tuple(trained.items()), is_elastic
     )
@@ -363,6 +366,7 @@ def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
         place = f"{file}: entry {number}"
         if not isinstance(entry, dict) or "profile" not in entry:
             raise ConfigError(f"{place} must be a mapping with profile, got {entry!r}; `live_bridge calibrate` measures one")
+        refuse_replica_sets(f"{place}: url", entry.get("url"))
         settings = _settings_of(entry, place)
         engines.append({"kind": settings.kind, "cost_per_hour": load_profile(settings.profile).cost_per_hour} | entry)
     return tuple(engines)
