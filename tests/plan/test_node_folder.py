@@ -11,6 +11,7 @@ import yaml
 
 from live_bridge.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
+from tests.live_bridge.engine.deployments import SCALED, Deployment, node_of
 from tests.live_bridge.engine.machines import Machine, virtual_node
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from wwwserve.cli import main
@@ -127,3 +128,49 @@ def test_written_settings_differ_from_the_node_s_only_in_the_plan(tmp_path, engi
     )
     for old, new in zip(before.per_engine(), after.per_engine(), strict=True):
         assert vars(old.engine) | {"name": None} == vars(new.engine) | {"name": None}
+
+
+def planned_from(tmp_path, *engines):
+    (tmp_path / "given.yaml").write_text(yaml.safe_dump({"engines": [*engines], "data_dir": str(tmp_path)}))
+    own = fleet.from_config(tmp_path / "given.yaml")
+    return replace(own, given=own.node_settings)
+
+
+def written_engines(folder):
+    return [(one.engine.url, one.engine.max_replicas) for one in node_settings(folder / "node.yaml", {}).per_entry()]
+
+
+def test_a_replica_set_is_written_once_with_the_planned_size(tmp_path):
+    own = planned_from(tmp_path, {"url": "http://a:1", "profile": "l4_qwen3_8b"}, {"url": "dns+http://vllm:8000"} | SCALED)
+    assert [engine.is_guessed for engine in own.engines] == [False, True, True, True]
+    lines = deployment.write_node(tmp_path, own, Row("fixed", "", [], "always_on", own.engines[:3]))
+    assert written_engines(tmp_path) == [("http://a:1", None), ("dns+http://vllm:8000", 2)]
+    assert "  engines[vllm:8000].max_replicas: 3 -> 2" in lines
+    assert not any("Stop the engines" in line for line in lines)
+
+
+def test_other_hardware_resizes_a_replica_set_but_must_be_of_one_kind(tmp_path):
+    own = planned_from(tmp_path, {"url": "dns+http://vllm:8000"} | SCALED)
+    [entry] = own.with_hardware(fleet.from_flags(["5xh100_qwen3_8b"], "--engines").engines).node_settings["engines"]
+    assert (entry["profile"], entry["max_replicas"]) == ("h100_qwen3_8b", 5)
+    with pytest.raises(ConfigError, match="one profile and price"):
+        own.with_hardware(fleet.from_flags(["h100_qwen3_8b", "l4_qwen3_8b"], "--engines").engines)
+
+
+def test_settings_without_the_number_of_replicas_are_no_fleet(tmp_path):
+    with pytest.raises(ConfigError, match="has no max_replicas"):
+        planned_from(tmp_path, "dns+http://vllm:8000")
+
+
+@pytest.mark.parametrize("scaling", [SCALED, {}])
+@in_virtual_time
+async def test_a_data_folder_gives_each_replica_and_settings_that_load(tmp_path, scaling):
+    async with node_of(tmp_path, Deployment(3, **scaling)) as node:
+        await node.fleet.tick()
+    [file] = tmp_path.rglob("description.json")
+    engines, _, settings, _ = node_folder._described(file.parent)
+    own = fleet.Fleet([*engines.values()], {}, settings)
+    lines = deployment.write_node(tmp_path, replace(own, given=own.node_settings), Row("rule", "", [], "target_rule:0.8"))
+    assert len(engines) == 3
+    assert written_engines(tmp_path) == [("dns+http://vllm:8000", scaling.get("max_replicas"))]
+    assert any("max_replicas and scale_command" in line for line in lines) == (not scaling)

@@ -77,6 +77,8 @@ def write_keda(folder: Path, fleet: Fleet, history: History, threshold: float) -
     """Write the file, and return the lines that say how to use it."""
     text = _create(folder / KEDA_FILE, scaled_object(fleet, history.model, threshold, history.series))
     advice = "Set scaleTargetRef and serverAddress, check that the query returns the load of this fleet, and apply it:"
+    if any("scale_command" in engine.entry for engine in fleet.engines):
+        advice = f"Remove scale_command and max_replicas from the node's settings. {advice}"
     return [*text.splitlines(), "", advice, f"  kubectl apply -f {shlex.quote(str(folder / KEDA_FILE))}"]
 
 
@@ -89,9 +91,15 @@ def write_node(folder: Path, fleet: Fleet, row: Row) -> list[str]:
         changed = changes(fleet.given, settings) or ["none"]
         lines = [f"{NODE_FILE} changes these settings of your node:", *(f"  {line}" for line in changed)]
     if settings["capacity"].get("dry_run") and row.policy != "always_on":
-        lines.append("It is a dry run. To save, give the engines start_command and stop_command, and remove capacity.dry_run.")
-    if row.engines and len(row.engines) < len(fleet.engines):
+        keys = "max_replicas and scale_command" if fleet.replica_counts else "start_command and stop_command"
+        lines.append(f"It is a dry run. To save, give the engines {keys}, and remove capacity.dry_run.")
+    planned = row.fleet_of(fleet)
+    counts = planned.replica_counts
+    if sum(one.replica_set not in counts for one in planned.engines) < sum(one.replica_set not in counts for one in fleet.engines):
         lines.append("Stop the engines that it no longer lists.")
+    for entry in settings["engines"]:
+        if entry.get("url") in counts and ("scale_command" not in entry or settings["capacity"].get("dry_run")):
+            lines.append(f"Set the number of replicas of {entry['url']} to {counts[entry['url']]} yourself.")
     if fleet.other_entries:
         lines.append("The policy also decides for the engines of the node's other models, which this plan has not scored.")
     return [*lines, "Start the node with:", f"  live_bridge serve --config {shlex.quote(str(folder / NODE_FILE))}"]

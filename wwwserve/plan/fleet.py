@@ -1,7 +1,9 @@
 """The fleet to plan for: engines, objectives and limits, from a node's settings or from flags."""
 
 import re
+from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,6 +16,7 @@ from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
 MAX_ENGINES = 256
 _DEFAULT_PROFILE = "l4_qwen3_8b"
+_DNS_PREFIX = "dns+"  # as in live_bridge.config, which needs the extra `live`
 _LIMITS = ("target_attainment", "min_running", "min_attainment", "all_on_s", "max_starts_per_hour")
 
 
@@ -34,6 +37,11 @@ class Engine:
     entry: dict[str, Any]  # under `engines` in a node's settings
     can_stop: bool = False  # by that entry
     is_learned: bool = False  # the profile, by a node
+
+    @property
+    def replica_set(self) -> str | None:
+        """The URL that it shares with the other replicas of its set."""
+        return _replica_set(self.entry)
 
     @property
     def is_guessed(self) -> bool:
@@ -57,6 +65,21 @@ class Engine:
         return f"{origin}, with a stated error of {self.profile.error:.0%}{advice}"
 
 
+def _replica_set(entry: dict[str, Any]) -> str | None:
+    url: str = entry.get("url", "")
+    return url if url.startswith(_DNS_PREFIX) else None
+
+
+def _merge_replicas(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """List each replica set once. If the node scales it, max_replicas is the number of its engines."""
+    counts = Counter(map(_replica_set, entries))
+    merged: dict[str | int, dict[str, Any]] = {}
+    for number, entry in enumerate(entries):
+        url = _replica_set(entry)
+        merged.setdefault(url or number, entry | {"max_replicas": counts[url]} if "max_replicas" in entry else entry)
+    return [*merged.values()]
+
+
 @dataclass(frozen=True)
 class Fleet:
     engines: list[Engine]
@@ -68,7 +91,12 @@ class Fleet:
 
     @property
     def node_settings(self) -> dict[str, Any]:
-        return self.settings | {"engines": [*(engine.entry for engine in self.engines), *self.other_entries]}
+        return self.settings | {"engines": _merge_replicas([*(engine.entry for engine in self.engines), *self.other_entries])}
+
+    @property
+    def replica_counts(self) -> Counter[str]:
+        """The number of engines of each replica set, by its URL."""
+        return Counter(engine.replica_set for engine in self.engines if engine.replica_set)
 
     @property
     def front_door(self) -> FrontDoor:
@@ -107,11 +135,15 @@ class Fleet:
         return engine.can_stop or not any(other.can_stop for other in self.engines)
 
     def with_hardware(self, described: list[Engine]) -> "Fleet":
-        """Replace the engines in order; they keep their addresses and commands."""
+        """Replace the engines in order; they keep their addresses and commands. Further ones join a replica set that is last."""
+        last = self.engines[-1:] if self.engines and self.engines[-1].replica_set else []
         engines = [
             replace(new, entry=old.entry | {key: new.entry[key] for key in ("profile", "cost_per_hour")}, can_stop=old.can_stop)
-            for old, new in zip(self.engines, described, strict=False)
+            for old, new in zip(self.engines + last * len(described), described, strict=False)
         ]
+        entries = {engine.replica_set: engine.entry for engine in engines}
+        if url := next((one.replica_set for one in engines if one.replica_set and one.entry != entries[one.replica_set]), None):
+            raise ConfigError(f"--engines: the replicas of {url} must have one profile and price, got several; name one kind")
         return replace(self, engines=engines + described[len(engines) :], notes=[])
 
     def with_reported_cache(self, kv_tokens: int) -> "Fleet":
@@ -231,11 +263,17 @@ def from_config(file: Path, folder: Path | None = None) -> Fleet:
     from live_bridge.engine.description import describe_engine, describe_settings
 
     settings = node_settings(file, {})
-    engines = [described_engine(describe_engine(one), str(file), folder) for one in settings.per_engine()]
     written = read_yaml(file)
-    for engine, entry in zip(engines, written.get("engines") or [{}] * len(engines), strict=False):
-        if "profile" in (written.get("engine") or {}) or (isinstance(entry, dict) and "profile" in entry):
-            engine.entry.setdefault("profile", engine.hardware)  # a description leaves out values that equal the default
+    engines: list[Engine] = []
+    for listed, entry in zip_longest(settings.per_entry(), written.get("engines") or []):
+        if listed.engine.is_replica_set and not listed.engine.max_replicas:
+            advice = "Name them with --engines in place of --config, or plan from the node's data_dir alone"
+            raise ConfigError(f"{file}: {listed.engine.url} has no max_replicas. How many replicas are the fleet? {advice}")
+        for one in [listed.replica(number + 1) for number in range(listed.engine.max_replicas or 0)] or [listed]:
+            engine = described_engine(describe_engine(one), str(file), folder)
+            if "profile" in (written.get("engine") or {}) or (isinstance(entry, dict) and "profile" in entry):
+                engine.entry.setdefault("profile", engine.hardware)  # a description leaves out values that equal the default
+            engines.append(engine)
     objectives = objectives_of(*(asdict(one).values() for one in (settings.slo_s, settings.ttft_s, settings.tpot_s)))
     if len(models := {one.engine.launch_model for one in settings.per_engine() if one.engine.launch_model}) > 1:
         advice = "Pass a copy that lists only those, or the node's data_dir without --config"

@@ -141,10 +141,14 @@ def _described(folder: Path) -> tuple[dict[int, Engine], dict[int, list[str]], d
     """Return the engines and their models by index, the node's settings, and notes."""
     path = folder / DESCRIPTION_FILE
     engines, models, notes = {}, {}, []
+    replicas = Counter[str | None]()
     try:
         description = orjson.loads(path.read_bytes())
         for one in description["engines"]:
             engine = described_engine(one, str(path), folder)
+            replicas[engine.replica_set] += 1
+            if replicas[engine.replica_set] > engine.entry.get("max_replicas", math.inf):  # a reload has lowered it
+                continue
             if one["start_s"]:
                 engine = replace(engine, profile=replace(engine.profile, start_s=one["start_s"]))
             engines[one["index"]], models[one["index"]] = engine, one["models"]
