@@ -5,6 +5,7 @@
 #   kubectl create secret generic wwwserve-keys --from-file users.keys
 #   kubectl apply -k deploy/kubernetes
 # The API is at http://wwwserve:9000/v1 in that namespace.
+# After a change of the Secret: kubectl rollout restart statefulset/wwwserve
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [node.yaml, role.yaml, vllm.yaml]
