@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 
 from live_bridge.config import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
-from live_bridge.config import NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings
+from live_bridge.config import DNS_PREFIX, NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from wwwserve.conf import flatten
@@ -26,7 +26,7 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
     try:
         description = orjson.loads(path.read_bytes())
         stored = dict(flatten(description["settings"]))
-        engines = [engine["entry"] for engine in description["engines"]]
+        engines = _without_repeated_replicas([engine["entry"] for engine in description["engines"]])
         stored |= dict(flatten({"engine": engines[0]})) if len(engines) == 1 else {"engines": engines}
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return {}
@@ -37,6 +37,12 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
     if (data_dir / NETWORK_FILE).exists():  # the terms are in the folder, which may have moved
         stored.pop("market", None)
     return stored | {"data_dir": str(data_dir)}
+
+
+def _without_repeated_replicas(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """A data folder describes each replica, but settings list their set once."""
+    by_set = {one["url"] if one.get("url", "").startswith(DNS_PREFIX) else number: one for number, one in enumerate(entries)}
+    return [*by_set.values()]
 
 
 def working_directory(data_dir: Path) -> str:

@@ -422,6 +422,9 @@ class EngineController:
 
     # -- for the operator
 
+    def why_running(self) -> str | None:
+        return self._runner.view.why_running(self.provider, self._clock.now())
+
     def cost_and_start_s(self) -> tuple[float, float]:
         return self.settings.cost_per_hour, self.start_s
 

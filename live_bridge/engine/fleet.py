@@ -152,14 +152,14 @@ class EngineManager:
         return [self._add(settings, monitor, EngineController, exits)]
 
     def _add_slot(self, replicas: ReplicaSet) -> ReplicaSlot:
-        settings = replicas.settings.replica(len(replicas.slots) + 1)
+        settings = replicas.settings.replica(len(replicas.all_slots) + 1)
         slot = self._add(settings, replicas.next_monitor(), partial(ReplicaSlot, owner=replicas), AsyncExitStack())
-        replicas.slots.append(slot)
+        replicas.all_slots.append(slot)
         return slot
 
     def add_slot(self, replicas: ReplicaSet) -> None:
         """Give a running replica set one more engine, with the sizes and the speed that its others have shown."""
-        max_num_seqs = max(slot.provider.load.profile.max_num_seqs for slot in replicas.slots)
+        max_num_seqs = max(slot.provider.load.profile.max_num_seqs for slot in replicas.all_slots)
         slot = self._add_slot(replicas)
         self.tell(f"engine {slot.settings.label} is added" + ("" if slot.is_vacant else f" at {slot.monitor.address}"))
         self._runner.dispatch(on.EngineMeasured({"max_num_seqs": int(max_num_seqs)}, slot.monitor.index))
@@ -167,7 +167,7 @@ class EngineManager:
         self.note_new_replica(slot, replicas)
 
     def note_new_replica(self, slot: ReplicaSlot, replicas: ReplicaSet) -> None:
-        self._learners[slot].follow(slot.monitor, [self._learners[one] for one in replicas.slots])
+        self._learners[slot].follow(slot.monitor, [self._learners[one] for one in replicas.all_slots])
         self.pool.resolve_aliases()
 
     def _add(self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack) -> Engine:
@@ -248,7 +248,7 @@ class EngineManager:
         for replicas in self.replica_sets:
             if entry := next((one for one in new if one.engine.identity == replicas.settings.engine.identity), None):
                 new.remove(entry)
-                kept |= dict.fromkeys(replicas.slots, entry)
+                kept |= dict.fromkeys(replicas.all_slots, entry)
         for key, engine in product(_MATCHES, [engine for engine in self.engines if not engine.settings.is_replica_set]):
             single = (one for one in new if not one.engine.is_replica_set)
             settings = next((one for one in single if key(one.engine) == key(engine.settings) != []), None)
@@ -284,9 +284,9 @@ class EngineManager:
         for engine, settings in kept.items():
             if not engine.settings.is_replica_set:
                 engine.configure(_applied(engine.settings, settings.engine, self._profiles[engine], waiting))
-        staying = [replicas for replicas in self.replica_sets if replicas.slots[0] in kept]
+        staying = [replicas for replicas in self.replica_sets if replicas.all_slots[0] in kept]
         for replicas in staying:
-            first = replicas.slots[0]
+            first = replicas.all_slots[0]
             replicas.configure(kept[first], _applied(replicas.settings.engine, kept[first].engine, self._profiles[first], waiting))
         for replicas in [replicas for replicas in self.replica_sets if replicas not in staying]:
             self.replica_sets.remove(replicas)
@@ -364,6 +364,7 @@ class EngineManager:
                 keeps_minimum=not gpu and (not settings.release_after_idle_s or self._capacity.min_running is not None),
                 lot=1.0 + markup if self._capacity.miss_cost else 0.0,
                 market_cost_per_s=settings.cost_per_hour / (HOUR_S * self.miss_cost),
+                is_replica=settings.is_replica_set,
             )
             if self._told.get(monitor.index) != event:
                 self._told[monitor.index] = event
@@ -465,13 +466,13 @@ class EngineManager:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        view, now = self._runner.view, self._runner.clock.now()
+        view = self._runner.view
         target = view.target_attainment()
         engines = self._present
         for engine in engines:
             engine.count()
         return {
-            "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in engines],
+            "engines": [_report(engine) for engine in engines],
             "replica_sets": [replicas.report() for replicas in self.replica_sets],
             "forecasts": [row for engine, one in self._learners.items() for row in one.comparison.report(engine.settings.label)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
@@ -523,6 +524,7 @@ def _report(engine: EngineController) -> dict[str, Any]:
         "last_stop": engine.changes.last_stop and asdict(engine.changes.last_stop),
         "running_s": engine.meter.running_s,
         "listed_s": engine.meter.listed_s,
+        "why_running": engine.why_running(),
     }
 
 

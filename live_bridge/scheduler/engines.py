@@ -51,6 +51,7 @@ class OwnEngine:
     used_s = 0.0  # when it last had a request
     cost_per_s = 0.0  # as configured; under a target, that of `node` follows the worth of a miss
     market_cost_per_s = 0.0  # as in EngineConfigured
+    is_replica = False  # likewise
 
     def __init__(self, index: int, world: World, load: EngineLoadEstimate) -> None:
         self.index, self.world, self.load, self.node = index, world, load, world.node[SELF]
@@ -199,7 +200,14 @@ class OwnEngine:
                     yield f"{key}.{name}", objective_s, least_s
 
     def quote(self, record: Any, now: float) -> tuple[float, float]:
-        return placement.bid(self.world, SELF, record, bool(self.load.running), now)
+        """A replica that the node cannot release bids without the markup of `commit`, which would make its siblings queue."""
+        commit = self.node.commit
+        if self.is_replica and not self.node.releasable:
+            self.node.commit = 1.0
+        try:
+            return placement.bid(self.world, SELF, record, bool(self.load.running), now)
+        finally:
+            self.node.commit = commit
 
     def protected_output(self, tier: int, slo_s: float, sellers: Sequence[membership.Member], *, is_expected: bool) -> float:
         """Return the answer length of a tier's local users, present or expected, if no seller would serve them; otherwise 0."""

@@ -353,6 +353,7 @@ class EngineConfigured:
     keeps_minimum: bool = True  # `min_running` applies to it
     lot: float = 0.0  # factor on the cost that a provider publishes; 0 = none
     market_cost_per_s: float = 0.0  # in missed objectives at the open market's `miss_price`
+    is_replica: bool = False  # of a replica set
 
 
 @dataclass(slots=True)

@@ -121,6 +121,7 @@ class Placement:
         node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
         node.lot = event.lot + engine.index * TIE_BREAK if event.lot else node.lot or 1.0
         engine.cost_per_s = event.cost_per_s
+        engine.is_replica = event.is_replica
         engine.market_cost_per_s = event.market_cost_per_s
         engine.idle_s, engine.keeps_minimum = event.idle_s, event.keeps_minimum
         engine.gpu, engine.max_turn_s = event.gpu, event.max_turn_s

@@ -72,18 +72,10 @@ def run(args: argparse.Namespace) -> int:
         if stored := stored_overrides(data_dir):
             given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
             directory = working_directory(data_dir)
-            if "engines" in given:
-                given["engines"] = _without_repeated_replicas(given["engines"])
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
         return asyncio.run(examine(node_settings(args.config, given)))
-
-
-def _without_repeated_replicas(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """A data folder describes each replica, but settings list their set once."""
-    by_set = {one["url"] if one.get("url", "").startswith(DNS_PREFIX) else number: one for number, one in enumerate(entries)}
-    return [*by_set.values()]
 
 
 async def examine(settings: NodeSettings) -> int:

@@ -16,6 +16,7 @@ from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
 
 from live_bridge import cli
 from live_bridge.scheduler import replay
+from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from tests.serve import serve
 from wwwserve import ConfigError, RunConfig, configure, export, load
 from wwwserve.agents.git_info import Source
@@ -83,6 +84,14 @@ def test_what_cannot_keep_a_memory_refuses_it(folder: Path, tmp_path: Path) -> N
         train(tmp_path, "ppo", warm_start=str(folder))
     with pytest.raises(ConfigError, match="memory_size"):
         export(torch.nn.GRUCell(OBSERVATION_SIZE, MASK_SIZE), tmp_path / "gru", ORIGIN)
+
+
+def test_a_node_keeps_the_memory_when_it_gains_an_engine(folder: Path) -> None:
+    growing, steady = load_policy(str(folder), 20.0, 0), load_policy(str(folder), 20.0, 0)
+    for seen, engines in zip(SEEN, (1, 1, 2, 2, 3, 3), strict=True):
+        for policy, rows in ((growing, engines), (steady, 1)):
+            assert not ask(player_of(policy, (seen[:rows], MASK[:rows])), seen[:rows], MASK[:rows]).failure
+    np.testing.assert_allclose(growing.policy.memory.rows[:1], steady.policy.memory.rows, atol=1e-5)
 
 
 @pytest.mark.e2e

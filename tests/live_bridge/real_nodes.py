@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import sqlite3
+import ssl
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -120,11 +121,11 @@ class Engine:
     async def __aexit__(self, *error: object) -> None:
         self.end()
 
-    async def begin(self) -> None:
+    async def begin(self, host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> None:
         """Listen (again)."""
         self._server = HttpServer(self._handle)
-        self.port = await self._server.listen("127.0.0.1", self.port)
-        self.url = f"http://127.0.0.1:{self.port}"
+        self.port = await self._server.listen(host, self.port, tls)
+        self.url = f"http://{host}:{self.port}"
 
     def end(self) -> None:
         """Be gone at once, with all that was under way."""

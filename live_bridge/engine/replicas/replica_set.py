@@ -48,7 +48,7 @@ class ReplicaSet:
         errors   UserError
         """
         self.settings, self._node, self._client, self._fleet = settings, node, client, fleet
-        self.slots: list[ReplicaSlot] = []
+        self.all_slots: list[ReplicaSlot] = []
         self.scaler = Scaler(lambda replicas: scale(self.settings, replicas), node.runner.clock, self._tell, self.wake)
         self.is_scaled = self._should_scale
         """Whether the slots follow the policy. Otherwise they follow the addresses."""
@@ -66,7 +66,7 @@ class ReplicaSet:
 
     @property
     def engines(self) -> list[ReplicaSlot]:
-        return [slot for slot in self.slots if not slot.is_parked]
+        return [slot for slot in self.all_slots if not slot.is_parked]
 
     @property
     def wanted(self) -> int:
@@ -110,7 +110,7 @@ class ReplicaSet:
             self._headers = engine_key(self.settings)
         for monitor in self._spares:
             monitor.headers = self._headers
-        for number, slot in enumerate(self.slots, 1):
+        for number, slot in enumerate(self.all_slots, 1):
             slot.configure(engine.replica(number))
         self.scaler.reset()
         begins_dry_run = settings.capacity.dry_run and not was_dry_run
@@ -123,7 +123,7 @@ class ReplicaSet:
         tasks, self._tasks, self.is_scaled = self._tasks, [], False
         await cancel_all([*tasks, *self._probes.values()])
         await self.scaler.close()
-        for slot in self.slots:
+        for slot in self.all_slots:
             slot.abort_stop()
         for monitor in self._spares:
             self._fleet.pool.forget(monitor)
@@ -176,7 +176,7 @@ class ReplicaSet:
     def _switch_mode(self) -> None:
         self.is_scaled = not self.is_scaled
         self.scaler.count = None if self.is_scaled else self.scaler.count
-        for slot in self.slots:
+        for slot in self.all_slots:
             slot.abort_stop()
         if not self.is_scaled:
             self._assign()
@@ -185,10 +185,10 @@ class ReplicaSet:
 
     def _assign(self) -> None:
         """Give the best spare replicas to the slots that have the worst."""
-        for slot in self.slots:
+        for slot in self.all_slots:
             if not slot.is_vacant and not self._needs_replica(slot):
                 self._swap(slot, None)
-        for slot in sorted(filter(self._needs_replica, self.slots), key=lambda slot: slot.monitor.rank, reverse=True):
+        for slot in sorted(filter(self._needs_replica, self.all_slots), key=lambda slot: slot.monitor.rank, reverse=True):
             spare = self._best_spare()
             is_lost = slot.monitor.has_ended if self.is_scaled else not slot.monitor.is_listed
             if spare and spare.rank < slot.monitor.rank:
@@ -201,7 +201,7 @@ class ReplicaSet:
 
     def _resize(self) -> None:
         """Keep max_replicas engines, or else one for each address, and at least one."""
-        for number, slot in enumerate(self.slots, 1):
+        for number, slot in enumerate(self.all_slots, 1):
             if self.is_scaled:
                 is_surplus = number > self._max_replicas
             else:
@@ -210,7 +210,7 @@ class ReplicaSet:
                 slot.park()
                 self.wake()
         while self._lacks_engine():
-            parked = next((slot for slot in self.slots if slot.is_parked), None)
+            parked = next((slot for slot in self.all_slots if slot.is_parked), None)
             if parked is None:
                 self._fleet.add_slot(self)
                 continue
@@ -226,7 +226,7 @@ class ReplicaSet:
     def _share(self) -> None:
         """Keep slots without a replica up to date with the others."""
         sibling = self._sibling()
-        for slot in self.slots:
+        for slot in self.all_slots:
             if slot.is_vacant and sibling:
                 slot.monitor.resemble(sibling)
             if slot.is_vacant and not (slot.is_parked or self.is_scaled):
@@ -249,7 +249,7 @@ class ReplicaSet:
         node = self._node
         monitor = ReplicaMonitor(self.settings, self._client, node.runner.clock, self._headers, node.metrics.reading, address)
         monitor.replica_set, monitor.on_failure = self, self.reconcile
-        if sibling := self._sibling() or next((slot.monitor for slot in self.slots), None):
+        if sibling := self._sibling() or next((slot.monitor for slot in self.all_slots), None):
             monitor.resemble(sibling)
         if address is not None:
             self._keep(monitor)
@@ -257,7 +257,7 @@ class ReplicaSet:
 
     def _sibling(self) -> ReplicaMonitor | None:
         """Return the newest replica that serves."""
-        serving = [slot.monitor for slot in self.slots if slot.monitor.alive and slot.monitor.models]
+        serving = [slot.monitor for slot in self.all_slots if slot.monitor.alive and slot.monitor.models]
         return max(serving, key=lambda monitor: monitor.found_s, default=None)
 
     def _best_spare(self) -> ReplicaMonitor | None:

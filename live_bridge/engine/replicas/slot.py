@@ -67,8 +67,8 @@ class ReplicaSlot(EngineController):
         return min(super()._overdue_s + drain_s, settings.start_timeout_s * scale)
 
     def _has_seen_whole_start(self, took_s: float) -> bool:
-        """Not if the replica was there already, or replaces another, or has been pending."""
-        is_new = self.monitor.found_s > self._clock.now() - took_s
+        """Not if the replica was there already, replaces another, has been pending, or was not asked for."""
+        is_new = self._can_start and self.monitor.found_s > self._clock.now() - took_s
         return self._started_from is STOPPED and is_new and self._clock.to_wall_seconds(took_s) < self.settings.start_timeout_s
 
     def _probe_result(self) -> Finding | None:
@@ -91,6 +91,10 @@ class ReplicaSlot(EngineController):
         if state is STARTING:
             self._started_from = self.observed
         super()._enter(state, has_failed=has_failed)
+
+    def why_running(self) -> str | None:
+        reason = super().why_running()
+        return "the node only routes for now" if reason and self._owner.scaler.has_yielded else reason
 
     def count(self) -> None:
         if self.is_parked:

@@ -90,11 +90,12 @@ async def in_force(nodes, state, logged):
     replayed = replay(read(log), str(log))
     assert replayed.different is None
     scheduler = replayed.scheduler
+    engines = [one for one in scheduler.engines if not one.is_paused]  # it keeps removed ones
     keys = "policy_version", "reserve_version", "policy_role", "policy_warnings", "decision_interval_s", "miss_cost", "target"
     return {key: status[key] for key in keys} | {
         "limits": scheduler.autoscaler.limits,
         "names": [engine["name"] for engine in status["engines"]],
-        "engines": [(one.cost_per_s, one.idle_s, one.max_turn_s, one.node.releasable) for one in scheduler.engines],
+        "engines": [(one.cost_per_s, one.idle_s, one.max_turn_s, one.node.releasable) for one in engines],
         "warnings": {line["what"] for line in log_of(nodes)[logged:] if line["level"] == "warning"},
     }
 

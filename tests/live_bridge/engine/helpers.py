@@ -11,7 +11,7 @@ from live_bridge.clock import Clock
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.pool import EnginePool
-from tests.live_bridge.real_nodes import Engine, calm, running_nodes
+from tests.live_bridge.real_nodes import PATIENCE_S, Engine, calm, running_nodes
 
 RELEASES, KEEPS = "constant:4-2-0", "constant:4-2-4"
 VLLM = """\
@@ -103,3 +103,25 @@ def metrics_of(running: object, waiting: object, usage: object = 0.0) -> Callabl
     """What vLLM exports."""
     lines = (("num_requests_running", running), ("num_requests_waiting", waiting), ("kv_cache_usage_perc", usage))
     return lambda: "".join(f'vllm:{name}{{model_name="m"}} {value}\n' for name, value in lines)
+
+
+def publish(folder, addresses):
+    """Set the addresses of `pods.test`."""
+    (folder / "pods.next").write_text(" ".join(addresses))
+    (folder / "pods.next").replace(folder / "pods")
+
+
+def node_of_name(folder, entry, policy=KEEPS, **settings):
+    program = {"program": "tests.live_bridge.named_node", "environment": {"PODS": str(folder / "pods")}}
+    return node_with(folder, [{"name": "pods"} | entry], policy, **program, **settings)
+
+
+async def follow(nodes, folder, addresses, patience_s=PATIENCE_S):
+    """Publish addresses, and wait until they are the node's engines."""
+
+    async def has_followed():
+        engines = (await reports(nodes)).values()
+        return sorted((one["state"], one["address"] or "") for one in engines) == [("serving", one) for one in sorted(addresses)]
+
+    publish(folder, addresses)
+    await nodes.until(has_followed, patience_s)

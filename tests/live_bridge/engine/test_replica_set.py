@@ -61,6 +61,14 @@ async def test_a_rollout_loses_no_request_runs_no_command_and_brings_the_new_mod
 
 
 @in_virtual_time
+async def test_a_low_commit_of_one_replica_makes_no_request_wait_at_another(tmp_path):
+    async with node_of(tmp_path, Deployment(3, max_num_seqs=4)) as node:
+        node.decide(1, 4, 4)
+        answerers = await asyncio.gather(*(node.ask() for _ in range(12)))
+        assert [*map(answerers.count, node.addresses)] == [4, 4, 4]
+
+
+@in_virtual_time
 async def test_a_failed_lookup_removes_only_engines_that_no_longer_answer(tmp_path):
     deployment = Deployment(3)
     async with node_of(tmp_path, deployment) as node:
