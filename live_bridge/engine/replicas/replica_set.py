@@ -175,7 +175,7 @@ class ReplicaSet:
 
     def _switch_mode(self) -> None:
         self.is_scaled = not self.is_scaled
-        self.scaler.count = None if self.is_scaled else self.scaler.count
+        self.scaler.count = None
         for slot in self.all_slots:
             slot.abort_stop()
         if not self.is_scaled:
