@@ -8,9 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
+from tests.deploy.guest import soon
 from tests.kubernetes.installation import MODEL, PORT
 
 TOKENS = 40
+CLIENTS = 12
+"""As many as three mocks have places."""
+WINDOW_S = 10.0
 
 
 class Outcome(NamedTuple):
@@ -54,7 +58,7 @@ class Load:
     def errors(self):
         return [outcome.error for outcome in self.outcomes if outcome.error]
 
-    def measure_rate(self, duration_s):
+    def measure_rate(self, duration_s=WINDOW_S):
         """Return the answers per second in the coming time. One that overlaps it counts in part, so that rounding adds no noise."""
         begin_s = time.monotonic()
         end_s = begin_s + duration_s
@@ -89,3 +93,12 @@ def closed_loop(clients, ip, key, *, port=PORT):
         finally:
             stop.set()
         list(running)
+
+
+def rate_of_one_engine(node):
+    """Return the answers per second of one mock, asked directly and with a queue."""
+    with closed_loop(8, node.pods()[0]["status"]["podIP"], "none", port=8000) as load:
+        soon(lambda: len(load.outcomes) >= 4)
+        rate = load.measure_rate(WINDOW_S / 2)
+    assert not load.errors()
+    return rate

@@ -6,14 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.deploy.guest import soon
-from tests.kubernetes.clients import chat, closed_loop
+from tests.kubernetes.clients import CLIENTS, chat, closed_loop, rate_of_one_engine
 from tests.kubernetes.installation import CONTAINER, ROUTE_ONLY, installed, vllm_patch
 
 pytestmark = pytest.mark.kubernetes
 SETTINGS = {"engine": ROUTE_ONLY | {"max_num_seqs": 4}}
-CLIENTS = 12
-"""As many as three mocks have places."""
-WINDOW_S = 10.0
 PATCHES = {"as shipped": [], "without preStop": [vllm_patch({"op": "remove", "path": f"{CONTAINER}/lifecycle"})]}
 """Without preStop, a pod refuses requests before its address leaves DNS."""
 
@@ -41,17 +38,15 @@ def scale_to_one_and_back(node):
 
 
 def test_throughput_is_that_of_three_engines_also_after_scaling_to_one_and_back(node):
-    with closed_loop(8, node.pods()[0]["status"]["podIP"], "none", port=8000) as direct:
-        soon(lambda: len(direct.outcomes) >= 4)
-        three_engines = 3 * direct.measure_rate(WINDOW_S / 2)
+    three_engines = 3 * rate_of_one_engine(node)
     with closed_loop(CLIENTS, node.ip, node.key) as load:
         soon(lambda: len(load.outcomes) >= CLIENTS)
-        before = load.measure_rate(WINDOW_S)
+        before = load.measure_rate()
         scale_to_one_and_back(node)
-        after = load.measure_rate(WINDOW_S)
+        after = load.measure_rate()
     print(f"\nrequests/s: 3 x one saturated engine {three_engines:.1f}, the node {before:.1f} ({before / three_engines:.0%}),")
     print(f"after 3 -> 1 -> 3 {after:.1f} ({after / three_engines:.0%}); {load}")
-    assert not direct.errors() and not load.errors()
+    assert not load.errors()
     assert min(before, after) >= 0.9 * three_engines
 
 

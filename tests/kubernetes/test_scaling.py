@@ -7,14 +7,14 @@ from contextlib import ExitStack
 import pytest
 
 from tests.deploy.guest import soon
-from tests.kubernetes.clients import chat, closed_loop
+from tests.kubernetes.clients import CLIENTS, chat, closed_loop, rate_of_one_engine
 from tests.kubernetes.installation import installed
 
 pytestmark = pytest.mark.kubernetes
 NO_ROLE = {"patch": "{$patch: delete, apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: wwwserve-scale-vllm}}"}
 VARIANTS = {
     "zero": {"settings": {"capacity": {"min_running": 0}}},
-    "all": {"settings": {"capacity": {"min_running": 3}}},
+    "all": {"settings": {"capacity": {"min_running": 3}, "engine": {"max_num_seqs": 4}}},
     "no-role": {"patches": [NO_ROLE]},
     "two-gpus": {"settings": {"capacity": {"min_running": 3}}, "gpus": 2},
     "shipped": {},
@@ -76,6 +76,18 @@ def test_an_idle_node_scales_to_zero_and_back_on_demand(node):
     print(f"\n0 -> {node.replicas()}; {load}")
     assert not load.errors()
     assert node.replicas() >= 1
+
+
+@variant("all")
+def test_throughput_is_that_of_three_engines_under_the_fleets_policy(node):
+    node.wait_for_engines(3)
+    three_engines = 3 * rate_of_one_engine(node)
+    with closed_loop(CLIENTS, node.ip, node.key) as load:
+        soon(lambda: len(load.outcomes) >= CLIENTS)
+        rate = load.measure_rate(40.0)  # two of the policy's decisions
+    print(f"\nrequests/s: 3 x one saturated engine {three_engines:.1f}, the node {rate:.1f} ({rate / three_engines:.0%}); {load}")
+    assert not load.errors()
+    assert rate >= 0.9 * three_engines
 
 
 @variant("all")
