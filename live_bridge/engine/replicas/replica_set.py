@@ -73,6 +73,10 @@ class ReplicaSet:
         return sum(slot.holds_replica or slot.wanted is Wanted.RUNNING for slot in self.engines)
 
     @property
+    def _unpaused(self) -> list[ReplicaSlot]:
+        return [slot for slot in self.engines if not slot.provider.is_paused]
+
+    @property
     def _max_replicas(self) -> int:
         return self.settings.engine.max_replicas or 0
 
@@ -189,7 +193,7 @@ class ReplicaSet:
             if not slot.is_vacant and not self._needs_replica(slot):
                 self._swap(slot, None)
         for slot in sorted(filter(self._needs_replica, self.all_slots), key=lambda slot: slot.monitor.rank, reverse=True):
-            spare = self._best_spare()
+            spare = self._best_spare() if self.is_scaled or not slot.provider.is_paused else None
             is_lost = slot.monitor.has_ended if self.is_scaled else not slot.monitor.is_listed
             if spare and spare.rank < slot.monitor.rank:
                 self._swap(slot, spare)
@@ -200,16 +204,17 @@ class ReplicaSet:
         return slot.holds_replica if self.is_scaled else not slot.is_parked
 
     def _resize(self) -> None:
-        """Keep max_replicas engines, or else one for each address, and at least one."""
+        """Keep max_replicas engines, or else one for each address, and at least one. A set that is paused gains none."""
+        is_paused = not self._unpaused
         for number, slot in enumerate(self.all_slots, 1):
             if self.is_scaled:
                 is_surplus = number > self._max_replicas
             else:
-                is_surplus = slot.is_vacant and not slot.provider.is_paused and len(self.engines) > 1
+                is_surplus = slot.is_vacant and not slot.provider.is_paused and len(self._unpaused) > 1
             if is_surplus and not slot.is_parked:
                 slot.park()
                 self.wake()
-        while self._lacks_engine():
+        while not self.engines or (self._lacks_engine() and not is_paused):
             parked = next((slot for slot in self.all_slots if slot.is_parked), None)
             if parked is None:
                 self._fleet.add_slot(self)
@@ -221,7 +226,7 @@ class ReplicaSet:
     def _lacks_engine(self) -> bool:
         if self.is_scaled:
             return len(self.engines) < self._max_replicas
-        return self._best_spare() is not None and not all(slot.provider.is_paused for slot in self.engines)
+        return self._best_spare() is not None
 
     def _share(self) -> None:
         """Keep slots without a replica up to date with the others."""

@@ -8,7 +8,7 @@ from live_bridge.engine.controller import EngineController, Tell
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.replicas.discovery import ReplicaMonitor
 from live_bridge.engine.replicas.scaler import Scaler
-from live_bridge.engine.states import SERVING, SILENT, STARTING, STOPPED, STOPPING, UNKNOWN, Finding, Observed
+from live_bridge.engine.states import SERVING, SILENT, STARTING, STOPPED, STOPPING, UNKNOWN, Finding, Observed, Wanted
 from live_bridge.errors import UserError
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -76,8 +76,9 @@ class ReplicaSlot(EngineController):
             return None
         if self.observed is STOPPING:
             scaler = self._owner.scaler
-            is_done = self.is_vacant and not scaler.is_busy and (scaler.count or 0) <= self._owner.wanted
-            return Finding.DOWN if is_done else None
+            is_done = not scaler.is_busy and (scaler.count or 0) <= self._owner.wanted
+            is_wanted_again = self.wanted is Wanted.RUNNING  # it does not wait for the command, which may hang
+            return Finding.DOWN if self.is_vacant and (is_done or is_wanted_again) else None
         return Finding.UP if self.monitor.alive else Finding.DOWN
 
     def _failure(self) -> UserError | None:

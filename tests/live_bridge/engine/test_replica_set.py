@@ -223,10 +223,35 @@ async def test_a_paused_set_is_scaled_to_zero_until_it_is_resumed(tmp_path):
     deployment = Deployment(3, **SCALED)
     async with node_of(tmp_path, deployment) as node:
         assert (await node.fleet.pause("vllm", is_paused=True)).count("paused") == 3
+        deployment.settings["max_replicas"] = 4
+        await node.reload()
+        await asyncio.sleep(20.0)
         assert deployment.pods == []
         await node.fleet.pause("vllm", is_paused=False)
         await asyncio.sleep(20.0)
-        assert node.report("state") == SERVING
+        assert node.report("state") == SERVING | {"vllm-4": "serving"}
+
+
+@in_virtual_time
+async def test_pausing_one_replica_does_not_pause_later_ones(tmp_path):
+    deployment = Deployment(2)
+    async with node_of(tmp_path, deployment) as node:
+        await node.fleet.pause("vllm-1", is_paused=True)
+        for replicas in (1, 0, 1, 3):
+            deployment.set_replicas(replicas)
+            await asyncio.sleep(20.0)
+            assert [*node.report("state").values()].count("serving") == replicas
+
+
+@in_virtual_time
+async def test_no_request_waits_for_a_command_that_hangs_while_pods_run(tmp_path):
+    deployment = Deployment(3, **SCALED)
+    deployment.scale = lambda *_: asyncio.Event().wait()
+    async with node_of(tmp_path, deployment, min_running=0) as node:
+        await node.keep(0, 100.0)
+        assert set(node.report("state").values()) == {"stopping"}
+        async with asyncio.timeout(10.0):
+            assert await node.ask() in deployment.listed()
 
 
 @pytest.mark.parametrize(
