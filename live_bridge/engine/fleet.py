@@ -142,14 +142,24 @@ class EngineManager:
     async def _add_entry(self, settings: NodeSettings) -> list[EngineController]:
         node, exits, url = self._node, AsyncExitStack(), settings.engine.url
         if settings.engine.is_replica_set:
-            replicas = ReplicaSet(settings, node, self._client, self)
-            self.replica_sets.append(replicas)
-            return [self._add_slot(replicas) for _ in range(await replicas.open())]
+            return [*await self._add_replica_set(settings)]
         if settings.engine.kind == "fake":
             url, server = await start_fake_engine(settings, node.runner.clock)
             exits.callback(server.close)
         monitor = monitor_of(settings, self._client, url, node.runner.clock, node.metrics.reading)
         return [self._add(settings, monitor, EngineController, exits)]
+
+    async def _add_replica_set(self, settings: NodeSettings) -> list[ReplicaSlot]:
+        """A set that was paused stays so, whatever its size is now. One that was paused in part keeps its other engines."""
+        replicas = ReplicaSet(settings, self._node, self._client, self)
+        self.replica_sets.append(replicas)
+        count, were_paused = await replicas.open(), self._state_file.replicas(settings.engine)
+        if any(were_paused.values()):
+            count = max(count, *were_paused)
+        slots = [self._add_slot(replicas) for _ in range(count)]
+        for slot in slots if were_paused and all(were_paused.values()) else ():
+            self._runner.dispatch(on.EnginePaused(slot.monitor.index, is_paused=True))
+        return slots
 
     def _add_slot(self, replicas: ReplicaSet) -> ReplicaSlot:
         settings = replicas.settings.replica(len(replicas.all_slots) + 1)

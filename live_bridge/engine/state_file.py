@@ -38,6 +38,12 @@ class StateFile:
         is_same = entry.get("invocation", _digest(engine)) == _digest(engine)
         return entry if is_same else {key: entry.get(key, False) for key in ("is_paused", "is_stopped_by_node")}
 
+    def replicas(self, entry: EngineSettings) -> dict[int, bool]:
+        """Return whether each engine of a replica set was paused, by its number."""
+        keys = (key.rpartition("#") for key in self._entries)
+        numbers = [int(number) for url, _, number in keys if url == entry.identity and number.isdecimal()]
+        return {number: bool(self.entry(entry.replica(number)).get("is_paused")) for number in numbers}
+
     def missing(self, engines: Iterable[EngineSettings]) -> list[str]:
         """Return the URLs of the entries that belong to none of these engines."""
         listed = {self._key(engine).partition("#")[0] for engine in engines}  # the number of replicas may have changed
@@ -47,7 +53,8 @@ class StateFile:
         return next((url for url, entry in self._entries.items() if entry.get("name") == engine.label), engine.identity)
 
     def save(self, engines: Iterable[EngineController]) -> None:
-        entries = {one.settings.identity: _entry(one) for one in engines if one.provider.is_paused or one.settings.can_start}
+        kept = (one for one in engines if one.provider.is_paused or one.settings.can_start or one.settings.is_replica_set)
+        entries = {one.settings.identity: _entry(one) for one in kept}
         if entries != self._entries:
             write_private(self._path, orjson.dumps(entries).decode())
             self._entries = entries

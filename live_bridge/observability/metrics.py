@@ -448,11 +448,6 @@ class NodeMetrics:
     def engine_fault(self, engine: str, status: int) -> None:
         self._engine_faults[engine, str(status)] += 1
 
-    def _drop_faults_of_removed_engines(self, engines: Iterable[Mapping[str, Any]]) -> None:
-        names = {engine["name"] for engine in engines}
-        for labels in [labels for labels in self._engine_faults if labels[0] not in names]:
-            del self._engine_faults[labels]
-
     def kept(self, reason: str) -> None:
         self._kept[(reason,)] += 1
 
@@ -538,8 +533,6 @@ class NodeMetrics:
     def render(self, levels: GaugeValues) -> bytes:
         """Return all metrics in Prometheus' text format."""
         self._engines.report = levels.fleet
-        if "engines" in levels.fleet:
-            self._drop_faults_of_removed_engines(levels.fleet["engines"])
         self._target.set((levels.fleet.get("target") or {}).get("attainment", self.target_attainment))
         self._in_flight.set(levels.in_flight)
         self._queue.set(levels.queued)

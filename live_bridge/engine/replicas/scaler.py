@@ -15,6 +15,8 @@ MAX_PAUSE_S = 3600.0
 """Market seconds of the longest pause. A problem that has stayed away for as long counts as new."""
 QUICK_RETRIES_S = 1.0, 2.0
 """Market seconds after which a failed command is repeated, before it counts as refused."""
+_RETRY_WITHIN_S = 30.0
+"""A command that has taken longer to fail is not repeated."""
 
 
 class Problem(Enum):
@@ -104,12 +106,15 @@ class Scaler:
         self._on_end()
 
     async def _try(self, replicas: int) -> UserError | None:
+        until_s = self._clock.now() + _RETRY_WITHIN_S
         for wait_s in (0.0, *QUICK_RETRIES_S):
             await self._clock.sleep(wait_s)
             try:
                 await self._scale(replicas)
             except UserError as error:
                 failure = error
+                if self._clock.now() > until_s:
+                    break
             else:
                 return None
         return failure

@@ -254,6 +254,19 @@ async def test_no_request_waits_for_a_command_that_hangs_while_pods_run(tmp_path
             assert await node.ask() in deployment.listed()
 
 
+@pytest.mark.parametrize(("name", "replicas", "serving"), [("vllm", 3, 0), ("vllm-1", 1, 2)])
+@in_virtual_time
+async def test_a_pause_holds_for_the_same_engines_after_a_restart_with_other_pods(tmp_path, name, replicas, serving):
+    deployment = Deployment(2)
+    async with node_of(tmp_path, deployment) as node:
+        await node.fleet.pause(name, is_paused=True)
+    deployment.set_replicas(replicas, load_s=0.0)
+    async with node_of(tmp_path, deployment) as node:
+        deployment.set_replicas(3)
+        await asyncio.sleep(20.0)
+        assert [*node.report("state").values()].count("serving") == serving
+
+
 @pytest.mark.parametrize(
     ("entry", "text"),
     [

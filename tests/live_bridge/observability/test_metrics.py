@@ -276,16 +276,14 @@ def test_a_replica_set_that_only_routes_has_no_wanted_number():
     }
 
 
-def test_a_removed_engine_leaves_no_series():
+def test_a_replica_that_has_left_has_no_forecast():
     scene = Scene()
     forecasts = []
     for name in ("stays", "left"):
-        scene.metrics.engine_fault(name, 500)
         forecasts.append({"quantity": "token_seconds", "subject": name, "forecast": 1.0, "measured": 1.0, "warning": None})
     scene.node_status.show_engines(
         lambda: {"engines": [{"name": "stays", "state": "serving", "models": []}], "forecasts": forecasts}
     )
     shown = samples(scene.metrics, scene.node_status.levels())
-    assert shown["wwwserve_engine_faults_total", ("engine", "stays"), ("status", "500")] == 1
     assert shown["wwwserve_forecast_token_seconds", ("engine", "stays"), ("source", "measured")] == 1
     assert not [key for key in shown if "left" in dict(key[1:]).values()]
