@@ -12,6 +12,7 @@ from benchmarks import published
 from benchmarks.algorithms import report as algorithms
 from benchmarks.algorithms.design import TASKS
 from benchmarks.collusion import report as collusion
+from benchmarks.kubernetes import report as kubernetes
 from benchmarks.markets import report as markets
 from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
@@ -112,6 +113,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "reserve": (lambda figure: reserve.draw_frontier(published.kept("simulator/reserve"), figure), reserve.FRONTIER_SIZE),
     "quote": (lambda figure: quote.draw(published.kept("simulator/quote"), figure), quote.SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
+    "kubernetes": (lambda figure: kubernetes.draw(published.kept("live/kubernetes"), figure), kubernetes.SIZE),
     "trust": (lambda figure: REPORTS["trust"].figure(published.benchmark("trust"), figure), REPORTS["trust"].size),
 }
 

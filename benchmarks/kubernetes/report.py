@@ -18,15 +18,18 @@ def _mean_and_range(values: list[float], form: str) -> str:
 def table(results: Found) -> str:
     rows = []
     for arm, label in ARMS.items():
+        measured = results["measured"][arm]
         cells = [label]
         for key, form in (("attainment", ".3f"), ("pod_minutes", ".1f")):
-            cells += [f"{results['measured'][arm][key]:{form}}", _mean_and_range(results["simulated"][arm][key], form)]
-        rows.append([*cells, str(len(results["measured"][arm]["failures"]))])
-    heads = ["", "attainment", "simulated", "pod-minutes", "simulated", "failed requests"]
+            cells += [f"{measured[key]:{form}}", _mean_and_range(results["simulated"][arm][key], form)]
+        rows.append([*cells, f"{measured['latency_s_p95']:.1f}"])
+    heads = ["", "attainment", "simulated", "pod-minutes", "simulated", "p95 latency, s"]
+    failed = sum(len(run["failures"]) for run in results["measured"].values())
     return (
-        f"{markdown(heads, rows)}\n\nOne wave of {sum(results['arrivals']):,} requests on mock engines, "
+        f"{markdown(heads, rows)}\n\nOne wave of {sum(results['arrivals']):,} requests on fake engines, of which {failed} failed, "
         f"beside the mean and range of {len(results['simulated']['policy']['attainment'])} simulated waves "
-        f"(`{results['command']}`). A pod counts from its creation until it is gone."
+        f"(`{results['command']}`). A pod counts from its creation until it is gone. "
+        "The first pod ends late, because [the floor](capacity.md#the-floor) remembers a peak for 10 minutes."
     )
 
 
