@@ -1,7 +1,6 @@
 # Image of a node, without torch or numba: docker build -f deploy/Dockerfile -t wwwserve-node .
 # The engine runs in a separate container (deploy/docker-compose.yaml).
-# With --target kubernetes, the image also has kubectl (deploy/kubernetes).
-FROM python:3.12-slim AS node
+FROM python:3.12-slim
 
 RUN useradd --uid 1000 --create-home --home-dir /var/lib/wwwserve wwwserve \
     && install --directory --owner wwwserve --group wwwserve --mode 700 /var/lib/wwwserve/node
@@ -31,10 +30,3 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \
     CMD ["python", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:9000/ready', timeout=2)"]
 
 ENTRYPOINT ["live_bridge"]
-
-FROM node AS kubernetes
-# kubectl supports clusters within one minor version of its own
-COPY --from=registry.k8s.io/kubectl:v1.34.3 /bin/kubectl /usr/local/bin/kubectl
-
-# the default target
-FROM node

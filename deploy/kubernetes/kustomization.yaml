@@ -1,5 +1,6 @@
 # A node that routes to the pods of one Deployment of vLLM, and sets their number. From the root of the repository:
-#   docker build -f deploy/Dockerfile --target kubernetes -t registry.example.com/wwwserve-node:v1 .
+#   docker build -f deploy/Dockerfile -t wwwserve-node .
+#   docker build -t registry.example.com/wwwserve-node:v1 deploy/kubernetes
 #   docker push registry.example.com/wwwserve-node:v1
 #   live_bridge keys add alice --file users.keys
 #   kubectl create secret generic wwwserve-keys --from-file users.keys

@@ -41,9 +41,9 @@ class Cluster(Guest):
         self.tag = uuid4().hex[:8]
         self.checkout = f"{SCRATCH}/{self.tag}"
         boot.copy_working_tree(host_path(self.checkout))
-        self.run(
-            f"cd {self.checkout} && docker build --network host -f deploy/Dockerfile --target kubernetes -t {IMAGE}:{self.tag} ."
-        )
+        plain = f"{IMAGE}:{self.tag}-plain"
+        self.run(f"cd {self.checkout} && docker build --network host -f deploy/Dockerfile -t {plain} .")
+        self.run(f"docker build --build-arg NODE={plain} -t {IMAGE}:{self.tag} {self.checkout}/deploy/kubernetes")
 
     def kubectl(self, *args):
         return self.run(shlex.join(["kubectl", *args])).strip()
