@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from live_bridge.config import NodeSettings, defaults, engine_profile, load_profile
 from live_bridge.engine.cache_hits import CacheHits
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.replicas.discovery import ReplicaMonitor
 from live_bridge.engine.speed import (
     CACHED,
     COSTS,
@@ -190,6 +191,9 @@ class ProfileLearner:
         latest = np.flatnonzero(whole)[-SETTLED:]
         engine.hit_share = round(float(hits[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
         rough[self._may_have_been_deferred(rows)] = 1.0
+        if isinstance(engine, ReplicaMonitor):  # one is often full while the others start, and must not then seem slow
+            ahead = np.arange(len(rows)) - np.searchsorted(np.sort(end), rows[:, START], side="right")
+            rough[ahead >= self._runner.view.engine(engine.index).load.profile.max_num_seqs] = 1.0
         if not rough[latest].all():
             whole[rough > 0.0] = 0.0
         return rows

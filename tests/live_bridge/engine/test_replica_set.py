@@ -9,6 +9,7 @@ import pytest
 
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.replicas.discovery import ReplicaMonitor
+from live_bridge.engine.speed import ROUGH, Measured
 from live_bridge.errors import UserError
 from tests.live_bridge.engine.deployments import SCALED, Deployment, node_of
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
@@ -124,6 +125,18 @@ async def test_a_new_pod_starts_from_the_speed_of_its_siblings(tmp_path):
         deployment.set_replicas(2)
         await asyncio.sleep(15.0)
         assert node.fleet.engines[1].provider.load.profile.weight_read_s == slow.weight_read_s
+
+
+@in_virtual_time
+async def test_a_wait_in_a_full_replica_teaches_nothing_about_its_speed(tmp_path):
+    async with node_of(tmp_path, Deployment(1, max_num_seqs=2)) as node:
+        [engine] = node.fleet.engines
+        engine.monitor.served.extend(
+            Measured(start_s, end_s, 10, 10, True) for start_s, end_s in [(0.0, 1.0), (0.1, 1.1), (0.2, 2.0)]
+        )
+        rows = node.fleet._learners[engine]._rows(engine.monitor, 5.0)
+        engine.monitor.served.clear()  # a fit needs a thread, which virtual time lacks
+    assert rows[:, ROUGH].tolist() == [0.0, 0.0, 1.0]
 
 
 @in_virtual_time
