@@ -102,6 +102,8 @@ def _new_cluster():
             yield guest.init_pid
         finally:
             PID_FILE.unlink()
+            # otherwise the shutdown waits 90 s for pods that ignore SIGTERM
+            guest.attempt("systemctl stop test-kubelet docker; systemctl kill --signal KILL containerd")
 
 
 def _try_lock(file):
