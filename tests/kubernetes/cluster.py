@@ -103,7 +103,7 @@ def _new_cluster():
         finally:
             PID_FILE.unlink()
             # otherwise the shutdown waits 90 s for pods that ignore SIGTERM
-            guest.attempt("systemctl stop test-kubelet docker; systemctl kill --signal KILL containerd")
+            guest.attempt("systemctl stop test-kubelet; ctr -n k8s.io tasks ls -q | xargs -rn1 ctr -n k8s.io tasks kill -s KILL")
 
 
 def _try_lock(file):
