@@ -14,8 +14,9 @@ from wwwserve.agents.benchmark.entries import ALONE, PROVIDER_RULES
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE, quote_note
-from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, mean, on_scale
+from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, margin_of_error, mean, on_scale
 from wwwserve.agents.policies.registry import TUNED_OPEN_RULES
+from wwwserve.games import OPEN
 
 Results = Mapping[str, TaskResult]
 COLOURS = (RED, BLUE, GREEN, ORANGE, PURPLE)
@@ -199,6 +200,24 @@ def plain_leaderboard(results: Results) -> str:
     return "\n\n".join(tables)
 
 
+def against_rival(results: Results) -> str:
+    """One row for each policy, as in docs/baselines.md. Intervals cover the episodes only."""
+    columns: list[tuple[str, dict[str, str]]] = []
+    for result in results.values():
+        rewards = {name: result.column(name).mean(axis=0) for name in result.entries}
+        gains = {name: reward - rewards[OPEN.rival] for name, reward in rewards.items()}
+        if not result.task.others:
+            columns.append(("attainment", {name: f"{result.column(name, 'attainment').mean():.1%}" for name in rewards}))
+        total, difference = ("owner's reward", "owner's gain") if result.task.others else ("welfare", "lead")
+        columns.append((total, {name: f"{reward.mean():,.0f}" for name, reward in rewards.items()}))
+        margins = {name: f"{gain.mean():+,.0f} ±{margin_of_error(gain):.0f}" for name, gain in gains.items()}
+        columns.append((difference, margins | {OPEN.rival: "0"}))
+    first = next(iter(results.values()))
+    names = sorted(first.entries, key=lambda name: -first.column(name).mean())
+    rows = [[f"`{name}`", *(cells.get(name, "-") for _, cells in columns)] for name in names]
+    return markdown(["policy", *(heading for heading, _ in columns)], rows)
+
+
 def cost_and_attainment(results: Results, figure: Figure) -> None:
     """Attainment over GPU cost in the first task: a point for each training and each policy."""
     axes, result = figure.subplots(), next(iter(results.values()))
@@ -304,6 +323,7 @@ REPORTS = {
     "populations": Report(populations, gains_over_alone, (8, 3.8)),
     "prices": Report(prices, welfare_over_price, (6.5, 3.8)),
     "learners": Report(leaderboard, curves, (15, 3.6)),
+    "rival": Report(against_rival, cost_and_attainment, (6.5, 4.2)),
     "speed": Report(trainings, welfare_over_minutes, (6.5, 3.8)),
     "trust": Report(duels, effort_over_duels, (12, 3.2)),
 }

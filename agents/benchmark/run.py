@@ -44,12 +44,14 @@ from wwwserve.conf import ConfigError, suggest
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
+from wwwserve.games import OPEN
 from wwwserve.market.market_config import Range
 from wwwserve.plotting import optional_figure
 
 ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 the greedy scheduler `omniscient`."
 EXAMPLES = {
     "--quick": "a quick smoke test",
+    "benchmark=competing policies=[my_policy]": "score an export like the baselines of docs/baselines.md",
     "benchmark=open": "the leaderboard of market-v4, in plain units; resumes if interrupted",
     "benchmark=strangers policies=[runs/mine]": "what one provider earns with your policy among held-out populations",
     "benchmark=ceiling policies=[runs/mine]": "its welfare beside a search that knows the demand",
@@ -67,7 +69,7 @@ class Benchmark:
     """One file of conf/benchmark."""
 
     name: str
-    report: Literal["learners", "trust", "speed", "elastic", "prices", "populations"]  # which table and figure
+    report: Literal["learners", "trust", "speed", "elastic", "prices", "populations", "rival"]  # which table and figure
     seeds: Annotated[int, Range(2, 1000, "trainings")]
     tasks: dict[str, Task]
     learners: dict[str, list[str]]  # name -> overrides of its trainings
@@ -82,6 +84,8 @@ class Benchmark:
         """The policies that the report compares all others with."""
         if self.report == "populations":
             return ALONE, *PROVIDER_RULES
+        if self.report == "rival":
+            return [OPEN.rival]
         return (task.population[:1] or [BEST_RULE]) if self.report in {"elastic", "prices"} else SCALE
 
 

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import yaml
 
+from benchmarks.published import kept
 from wwwserve.agents.benchmark import entries, reports, run, scores
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
@@ -272,3 +273,17 @@ def test_a_new_learner_takes_the_defaults_of_the_stored_ones(done, tmp_path, com
     path.parent.mkdir(parents=True)
     path.write_text(json.dumps(facts | {"welfare": [0] * 3, "command": f"wwwserve train env=tiny market=open {command}"}))
     assert configure(RunConfig, planned({"masked": ["agents=maskable_ppo"]})[0]).quote_search.share == share
+
+
+def test_the_competing_benchmark_plays_the_episodes_of_the_published_baselines(done, capsys):
+    assert run.main(["benchmark=competing", "episodes=2", "output=.", "policies=[policies_trained/ppo_provider]"]) == 0
+    published = kept("simulator/algorithms")["competing/rules"]
+    settings = configure(run.Settings, ["benchmark=competing"], "benchmark")
+    results = scores.read(Path("competing"), settings.chosen_tasks)
+    for task, key in ("market", "welfare"), ("owner", "owner_reward"):
+        rewards = published["tuned_pricing_rule"][key]
+        assert results[task].task.episodes == len(rewards)
+        assert results[task].column("tuned_pricing_rule")[0] == pytest.approx(rewards[:2], abs=0.06)
+    [row] = [line for line in capsys.readouterr().out.splitlines() if line.startswith("| `ppo_provider`")]
+    gain = (results["owner"].column("ppo_provider") - results["owner"].column("tuned_pricing_rule")).mean()
+    assert row.split("|")[-2].split()[0] == f"{gain:+,.0f}"
