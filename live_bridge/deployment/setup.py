@@ -19,6 +19,7 @@ from live_bridge.config import (
     NodeSettings,
     defaults,
     given_keys,
+    is_pool,
     merged_settings,
 )
 from live_bridge.deployment.user_code import import_user_code
@@ -65,7 +66,7 @@ def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
     listed = [one.engine for one in settings.per_engine()]
     are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
     folder, default = Path(settings.data_dir), defaults()["market"]
-    kept = None if "market" in chosen else _stored_market(folder, default, is_public=settings.members.address is not None)
+    kept = None if "market" in chosen else _stored_market(settings, default)
     founds_network = settings.members.address is not None and "market" not in chosen and not kept
     is_card_required = settings.capacity.as_trained or founds_network
     card = _card_of(settings.policy, is_required=is_card_required) if "policy" in chosen else None
@@ -103,8 +104,9 @@ def _with_setup(settings: NodeSettings, setup: Setup) -> NodeSettings:
         raise ConfigError(f"{AS_TRAINED}: {source}: {error}; set that key yourself") from None
 
 
-def _stored_market(folder: Path, default: str, *, is_public: bool) -> str | None:
+def _stored_market(settings: NodeSettings, default: str) -> str | None:
     """Return the market of the folder's network, card or last run. Only a ledger binds a new invite-only network to the last."""
+    folder, is_public = Path(settings.data_dir), settings.members.address is not None
     if os.access(folder / NETWORK_FILE, os.F_OK):
         return str(folder / TERMS_FILE)
     has_key, has_ledger = os.access(folder / "node.key", os.F_OK), os.access(folder / "ledger.key", os.F_OK)
@@ -115,14 +117,16 @@ def _stored_market(folder: Path, default: str, *, is_public: bool) -> str | None
     usual = "wwwserve" if is_before_quotes else default
     if last and (has_ledger or is_before_quotes or (last != default and not is_public)):
         try:
-            read_terms(last)
+            terms = read_terms(last)
         except ConfigError as error:
             text = f"market: {folder} last ran with market={last}, which cannot be read ({error}); restore it, or set `market`"
             if has_ledger and _market_of_genesis(folder, usual) != usual:
                 raise ConfigError(text) from None
             warn_once(text)
         else:
-            return last
+            opens_ledger = has_ledger and not (settings.join or settings.ledger.url or is_pool(terms))
+            was_guest = opens_ledger and last != usual and _market_of_genesis(folder, last) != last  # of another's ledger
+            return usual if was_guest and _market_of_genesis(folder, usual) == usual else last
     if has_ledger:
         market = _market_of_genesis(folder, usual) or usual
         if market != usual:

@@ -73,6 +73,15 @@ async def test_a_folder_without_a_description_gets_the_market_of_its_ledger(tmp_
     assert settings_in(tmp_path).market == market
 
 
+async def test_a_folder_returns_to_the_market_of_its_ledger_after_a_run_in_another_network(tmp_path):
+    (tmp_path / QUOTES_MARK).touch()
+    ledger = await open_ledger(settings_in(tmp_path), time.time, print)
+    await ledger.close()
+    describe(tmp_path, {"market": "elastic"})
+    assert settings_in(tmp_path).market == "quotes"
+    assert settings_in(tmp_path, {"join": ["http://127.0.0.1:9001"]}).market == "elastic"
+
+
 async def test_a_ledger_whose_market_file_is_gone_names_that_file(tmp_path):
     file = tmp_path / "own.yaml"
     file.write_text(yaml.safe_dump(asdict(load_terms("open"))))
