@@ -343,6 +343,8 @@ class EngineMonitor:
             self.progress.learn(job)
         if attempt.is_served and job.path in PATHS:
             self.fails_canary = False
+            if not self.is_draining:  # one that drains still finishes requests
+                self._due_canary = None
             if self._served_kind != (job.path, facts.model):
                 self._served_kind = job.path, facts.model
                 self._served_canary = self._canary_like(job)
@@ -364,6 +366,8 @@ class EngineMonitor:
     async def _send_due_canary(self, path: str, body: bytes) -> None:
         """An engine that drains or is broken fails at once, so one that takes its time counts as serving."""
         status, answer = 0, b""
+        if self.is_draining:  # behind a Service, only a new connection leads to another pod
+            self._client.retire(self.root, self.address)
         with suppress(TimeoutError):
             status, answer = await self.ask(self.root + path, body=body)
         is_aborted = has_aborted_choice(path, answer)

@@ -452,6 +452,14 @@ class HttpClient:
                 probe_when_silent(transport.get_extra_info("socket"))
         return connection
 
+    def retire(self, url: str, address: str | None = None) -> None:
+        """Send no further request over the open connections to a server. Those under way finish."""
+        server = parse_url(url).origin, address
+        for line in [line for line in self._lines if line.route[:2] == server]:
+            line.expires_s = self.now_s
+            if line in self._idle.get(line.route, ()):
+                line.transport.abort()
+
     def _take(self, route: Route) -> ClientConnection | None:
         """Take the idle connection that was used last, so that the others can expire."""
         idle = self._idle.get(route)

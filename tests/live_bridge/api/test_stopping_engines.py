@@ -134,6 +134,30 @@ async def test_a_node_is_not_ready_while_its_engine_passes_probes_and_serves_nob
         assert (await readiness(own), await ask(own)) == (200, (200, None))
 
 
+async def test_a_served_request_ends_the_doubt_of_an_engine_that_fails_only_canaries(tmp_path):
+    async with site(tmp_path, **NEVER) as own:
+        await ask(own)
+        own.engines[0].script = BROKEN
+        await ask(own)
+        await own.node.engines.poll()
+        own.engines[0].script = lambda request, response: (own.answer if b'"ann"' in request.body else BROKEN)(request, response)
+        assert (await readiness(own), await ask(own)) == (503, (200, None))
+        await own.node.engines.poll()
+        assert await readiness(own) == 200
+
+
+async def test_a_draining_pod_behind_a_service_does_not_keep_the_others_out_of_use(tmp_path):
+    async with site(tmp_path) as own:
+        connections = []  # a Service keeps the first at its pod, and leads new ones to pods that are ready
+
+        async def service(request, response):
+            connections.append(response.connection)
+            await (DRAINING if response.connection is connections[0] else own.answer)(request, response)
+
+        own.engines[0].script = service
+        assert await ask(own) == (200, None)
+
+
 async def test_a_broken_route_leaves_a_node_ready(tmp_path):
     async with site(tmp_path) as own:
         await ask(own)
