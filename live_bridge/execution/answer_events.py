@@ -52,7 +52,6 @@ _GREETING_S = 0.5
 """Wall-clock seconds in which a comment waits with the headers, so that an error soon after it still has its status."""
 _UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
 _FINISHED = re.compile(rb'"finish_reason": ?"[^"]')
-_WITHOUT_TEXT = frozenset({"index", "role", "finish_reason"})
 _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
 _QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamResponse.*'code': ([45]\d\d)}}", re.DOTALL)
@@ -126,13 +125,15 @@ def has_output(event: bytes) -> bool:
     choices = found.get("choices")
     if not isinstance(choices, list):
         return found.get("type") not in (*NO_OUTPUT, "message_start", "ping")
-    return any(not _is_empty(choice) or choice.get("finish_reason") for choice in choices)
+    return any(map(_is_output, choices))
 
 
-def _is_empty(choice: Any) -> bool:
-    """Return whether a choice of an event adds nothing to its text."""
-    delta = choice.get("delta", choice) if isinstance(choice, dict) else None
-    return isinstance(delta, dict) and not any(value for name, value in delta.items() if name not in _WITHOUT_TEXT)
+def _is_output(choice: Any) -> bool:
+    """Return whether a choice of an event adds to its text, or has a finish reason."""
+    if not isinstance(choice, dict) or choice.get("finish_reason"):
+        return True
+    delta = choice.get("delta", choice)
+    return not isinstance(delta, dict) or any(value for name, value in delta.items() if name not in {"index", "role"})
 
 
 class AnswerEvents:
@@ -294,7 +295,7 @@ class AnswerEvents:
             self._count_other(event, content if isinstance(content, dict) else {})
             return self.release() + self._cost_comment(event) + event
         usage = content.get("usage")
-        if usage and choices and self._attempt.ended_choices and self._is_finished and all(map(_is_empty, choices)):
+        if usage and choices and self._attempt.ended_choices and self._is_finished and not any(map(_is_output, choices)):
             choices = []  # gateways such as LiteLLM put an empty choice into the event with the usage of the whole answer
         index, is_closing = self._follow(choices)
         if not usage:

@@ -290,6 +290,11 @@ async def test_usage_with_an_empty_choice_is_a_success_if_it_is_sold_or_skips_th
             assert text.endswith(DONE) and b"completion_tokens" in text, path
 
 
+def test_a_second_finish_reason_reaches_a_client_that_has_not_asked_for_the_usage_beside_it():
+    _, attempt, sent = read(sse(WORD, choice("tool_calls"), choice("stop") | USAGE) + DONE, usage=NO_USAGE)
+    assert (b'"stop"' in sent, b"usage" in sent, attempt.tokens) == (True, False, 7)
+
+
 def test_a_message_that_has_a_stop_reason_stays_finished():
     ends = [{"type": "message_delta", "delta": {"stop_reason": reason}} for reason in ("end_turn", None)]
     stream = sse({"type": "message_start", "message": {}}, {"type": "content_block_delta"}, *ends, {"type": "message_stop"})
