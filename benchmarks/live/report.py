@@ -32,33 +32,19 @@ def _release_note(results: Mapping[str, Any]) -> str:
     return f"This check ran on the code of release {results['release']} (commit `{results['commit'][:8]}`)."
 
 
-def headline_table(results: Mapping[str, Any]) -> str:
-    """Write the leads of a published check's policy."""
-    summary = summary_of(results)
-
-    def means(role: str) -> list[str]:
-        return [f"{summary.values(role, 'real', metric).mean():.1f}%" for metric in ("slo_attainment", "gpu_cost")]
-
-    def lead(role: str, level: float) -> str:
-        return f"{interval_text(summary.gain('real', 'welfare', role), level)} ({level:.0%} interval)"
-
-    rows = [
-        ["**trained by the check**", *means("policy"), ""],
-        ["control", *means("control"), lead("control", CONTROL_LEVEL)],
-        ["always on", *means("baseline"), lead("baseline", LEVEL)],
-    ]
-    return markdown(["policy", "attainment", "GPU cost", "lead of the trained policy, in welfare"], rows)
-
-
 def check_tables(results: Mapping[str, Any]) -> str:
     summary = summary_of(results)
 
     def both_worlds(role: str, metric: str) -> str:
         return " / ".join(f"{summary.values(role, world, metric).mean():,.1f}" for world in WORLDS)
 
+    def lead(role: str) -> str:
+        level = {"control": CONTROL_LEVEL, "baseline": LEVEL}.get(role)
+        return f"{interval_text(summary.gain('real', 'welfare', role), level)} ({level:.0%})" if level else ""
+
     means = markdown(
-        [" / ".join(map(summary.label, WORLDS)), *(heading for heading, _ in METRICS.values())],
-        [[f"`{summary.name(role)}`", *(both_worlds(role, metric) for metric in METRICS)] for role in summary.roles],
+        [" / ".join(map(summary.label, WORLDS)), *(heading for heading, _ in METRICS.values()), "the policy's lead"],
+        [[f"`{summary.name(role)}`", *(both_worlds(role, metric) for metric in METRICS), lead(role)] for role in summary.roles],
     )
     engines = summary.calibration["errors"]
     errors = ", ".join(f"{name.replace('_', ' ')} {max(abs(one[name]) for one in engines):.1%}" for name in engines[0])

@@ -62,6 +62,27 @@ def owner_table(results: Found) -> str:
     return markdown(["in one seat among rivals", "limits of all", "own reward, by seed", "the rival's", "the owner's gain"], rows)
 
 
+def served_table(results: Found) -> str:
+    """Write the leaderboard's first table: each policy under the limits with which a node serves it."""
+    in_seat = _rows_in(results, SEAT)
+    labels = {
+        (ROUTER, AS_TRAINED): f"`{ROUTER}`",
+        (TRAINED, AS_TRAINED): "`make train`",
+        (OPEN.rival, results["rival"]): "the rival",
+        (OPEN_POLICY, LEARNED): "the default provider",
+        (CONTROL, LEARNED): "the constant",
+        ("always_on", "none"): "`always_on`",
+        ("local_only", "none"): "`local_only`",
+    }
+    rows = []
+    for (policy, limits), label in labels.items():
+        means = format_means(scores_of(results, WAVES, policy, limits))
+        lead_in_welfare = "" if policy == OPEN.rival else lead_over_rival(results, policy, limits)
+        gain = owner_gain(results, policy, limits) if (policy, limits) in in_seat else ""
+        rows.append([label, "its best" if policy == OPEN.rival else limits, *means, lead_in_welfare, gain])
+    return markdown(["policy", "limits", "attainment", "GPU cost", "welfare", "lead over the rival", "owner's gain"], rows)
+
+
 def gain_by_leaving(results: Found, market: str, search: str) -> str:
     """Take the results of `python -m benchmarks.served.seat`."""
     row = results["markets"][market]
