@@ -17,6 +17,7 @@ from wwwserve.conf import YAML
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.config_files import Simulation, profiles, scenario
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.rule_cache import imported_names
 from wwwserve.served_limits import ADVISED
 
@@ -78,7 +79,8 @@ def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = UNUSE
 def _has_default_price_check(values: Mapping[str, Any]) -> bool:
     """Whether `check_prices` is unset, or as `as_trained` sets it beside the target and the make-or-buy limit of a node."""
     target = values.get("target_attainment")
-    has_own_target = target is not None and (target != TARGET_ATTAINMENT or values.get("make_or_buy") is None)
+    keeps_formula = values.get("reserve") == reserve_model.FORMULA and values.get("headroom") == HEADROOM  # it would be null
+    has_own_target = target is not None and (target != TARGET_ATTAINMENT or values.get("make_or_buy") is None or keeps_formula)
     return values.get("check_prices") is None or bool(values["check_prices"] and values.get("as_trained") and not has_own_target)
 
 
@@ -88,7 +90,8 @@ def fingerprint(*inputs: object, sources: tuple[str, ...] = SOURCES) -> str:
     inputs   simulations, runs, other dataclasses and plain values; a string may name a policy, a file, or package.module:name
     """
     settings = [settings_of(one) for one in inputs]
-    return digest([without_unused(settings), list(named_contents(settings))], sources)
+    # Only a digest without sources outlasts a release. It pays for that with a few settings that it cannot tell apart.
+    return digest([settings if sources else without_unused(settings), list(named_contents(settings))], sources)
 
 
 def settings_of(value: object) -> Any:
