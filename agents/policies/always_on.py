@@ -20,7 +20,8 @@ def is_always_on(policy: Policy) -> bool:
 class AlwaysOnCheck:
     """A provider plays `always_on` if its installed policy has decided since the last step, and the step has that policy's levels.
 
-    If that object has never decided, another may play for it, such as in another process. Then an episode's first levels count.
+    If that object has never decided, another may play for it, such as in another process. Then the levels count with
+    which a provider begins an episode or comes online.
     """
 
     def __init__(self, policies: Sequence[Policy] = ()) -> None:
@@ -29,6 +30,7 @@ class AlwaysOnCheck:
             provider: policy for provider, policy in enumerate(policies) if isinstance(policy, RulePolicy) and is_always_on(policy)
         }
         self._at_install = self._at_last_step = self._decisions()
+        self._was_offline: NDArray[np.bool_] | bool = False  # at the last step
 
     def _decisions(self) -> dict[int, int]:
         return {provider: policy.decisions for provider, policy in self._policies.items()}
@@ -37,7 +39,9 @@ class AlwaysOnCheck:
         self, observations: np.ndarray, masks: np.ndarray, levels: Actions, is_new: NDArray[np.bool_]
     ) -> NDArray[np.bool_]:
         """Return who plays it in a step, (networks, providers); `is_new`, (networks,), tells whose episode begins."""
-        may_play = is_new[:, None] & (observations[..., AT.online] > 0.0)
+        is_online = observations[..., AT.online] > 0.0
+        may_play = is_online & (is_new[:, None] | self._was_offline)
+        self._was_offline = ~is_online
         decisions = self._decisions()
         for provider, count in decisions.items():
             if count != self._at_install[provider]:
@@ -52,4 +56,4 @@ class AlwaysOnCheck:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy has no policies, since nobody would ask their copies."""
-        return type(self), ()
+        return type(self), (), {"_was_offline": self._was_offline}

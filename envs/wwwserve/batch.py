@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, saved_state
+from wwwserve.envs.attributes import fixed
 from wwwserve.envs.saved_state import State, upgrade_state
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.sim import tables
@@ -59,6 +60,7 @@ _SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
 
 
+@fixed(arguments=("seed", "profiles", "record", "threads", "compiled", "first_network"), way_out="pass it to a new BatchedMarket")
 class BatchedMarket:
     """A batch of independent networks of one scenario.
 
@@ -186,6 +188,11 @@ class BatchedMarket:
     @property
     def dispatch(self) -> str:
         return str(self._made_of["dispatch"])
+
+    @property
+    def is_restored(self) -> NDArray[np.bool_]:
+        """Which networks continue a saved state, and have had no seed since."""
+        return self._is_restored.copy()
 
     @property
     def supervisor(self) -> Any:
@@ -760,6 +767,8 @@ class BatchedMarket:
         self._compile_if_due()
         names = ["view_arrays", "_installed", "_unplayed", "_pinned", "_is_restored", "_hold_check"]
         attributes = {name: value for name, value in vars(self).items() if name in names or name.startswith("_own_")}
+        for name in "_is_restored", "_own_quotes", "_own_paper_rules", "_own_is_held":  # which copy.copy would share
+            attributes[name] = attributes[name].copy()
         return _revive, (self._made_of, self._copy_tables(), self._quotes, self.supervisor), attributes
 
     def close(self) -> None:

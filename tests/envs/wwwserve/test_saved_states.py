@@ -359,6 +359,24 @@ def test_the_engines_of_always_on_are_exempt_from_release_in_the_episodes_that_i
     assert held_after(form(batch), player, 1) == [False, not successor, False, False, True, False]
 
 
+@pytest.mark.parametrize("steps_before_copy", [0, 1, 2, 3])
+@pytest.mark.parametrize("player", ["always_on", "constant:4-1-0-2"])
+def test_in_a_copy_a_provider_that_joins_late_is_held_if_it_plays_always_on(player, steps_before_copy):
+    batch, policy = batch_of(TARGET | {"env.providers.0.availability.join_s": 15}, 0), wwwserve.load(player)
+    wwwserve.load("always_on").install(batch)
+    batch.reset(1)
+    held_after(batch, policy, steps_before_copy)
+    assert held_after(copy.deepcopy(batch), policy, 4 - steps_before_copy)[3:] == [player == "always_on"] * 3
+
+
+def test_a_policy_installed_in_a_shallow_copy_stays_out_of_the_original():
+    batch = batch_of(TARGET, 0)
+    wwwserve.load("paper").install(copy.copy(batch))
+    batch.restore(batch.save())
+    batch.reset(1)
+    assert not batch.world.node["paper_rules"].any()
+
+
 def test_another_policy_with_the_levels_of_always_on_gets_no_hold():
     batch, policy = batch_of(TARGET, 0), wwwserve.load("always_on")
     policy.install(batch)
