@@ -65,3 +65,30 @@ def test_flat_actions_play_the_same_episode_as_levels() -> None:
         env.reset(seed=0)
         rewards.append([env.step(action)[1] for _ in range(10)])
     assert rewards[0] == rewards[1]
+
+
+def test_new_others_play_from_the_next_episode_on():
+    def rewards(env):
+        return [env.step([4, 1, 4, 2])[1] for _ in range(4)]
+
+    swapped, old, new = (
+        gymnasium.make("wwwserve/provider-v4", scenario="tiny", others=others)
+        for others in ("constant:4-1-4-0", "constant:4-1-4-0", "constant:4-3-4-4")
+    )
+    for env in swapped, old, new:
+        env.reset(seed=0)
+    swapped.set_wrapper_attr("others", "constant:4-3-4-4")
+    assert rewards(swapped) == rewards(old)
+    for env in swapped, old, new:
+        env.reset()
+    assert rewards(swapped) == rewards(new) != rewards(old)
+
+
+def test_others_that_cannot_apply_are_reported():
+    env = gymnasium.make("wwwserve/provider-v0", scenario="tiny", others="random")
+    with pytest.raises(ValueError, match="controls all providers"):
+        env.unwrapped.others = "central"
+    env.others = "paper"
+    with pytest.warns(UserWarning, match="others is set on the wrapper"):
+        env.reset()
+    assert env.unwrapped.others == "random"

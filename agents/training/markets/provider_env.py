@@ -1,5 +1,6 @@
 """One provider among others whose policy is given, as a Gymnasium environment for learners of single agents."""
 
+import warnings
 from typing import Any
 
 import gymnasium
@@ -9,14 +10,19 @@ from numpy.typing import NDArray
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.agents.policies.registry import HINDSIGHT, PolicyError
 from wwwserve.conf.validation import warn_once
+from wwwserve.envs.attributes import MARKET_ARGUMENTS, callers, fixed
 from wwwserve.envs.env import MarketParallelEnv
 
+_HOW_TO_SWAP = "assign env.unwrapped.others, or call env_method('set_wrapper_attr', 'others', policy) instead of SB3's set_attr"
 
+
+@fixed("provider", "render_mode", arguments=("max_cycles", *MARKET_ARGUMENTS))
 class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     """Made by `gymnasium.make("wwwserve/provider-v1", others="ppo_general")`, after `import wwwserve`.
 
     scenario     as in wwwserve/market-v1, and so are all other arguments of that environment
-    others       policy of all other providers: a name such as specialist or constant:3-2-2, a folder or an object, as in `load`
+    others       policy of all other providers: a name such as specialist or constant:3-2-2, a folder or an object, as in `load`.
+                 Assign it to change the policy from the next episode on
     provider     index of the one that learns; episodes that it takes no part in are skipped (`min_providers`)
     errors       ValueError
 
@@ -25,6 +31,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     """
 
     metadata = MarketParallelEnv.metadata
+    _has_new_others = False
 
     def __init__(
         self, scenario: Any = "wwwserve", *, others: PolicyLike = "specialist", provider: int = 0, **arguments: Any
@@ -35,7 +42,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
             raise ValueError(f"wwwserve/provider: provider must be in [0, {len(agents) - 1}], got {provider}")
         if provider >= (self.market.batch.scenario.min_providers or len(agents)):
             warn_once(f"wwwserve/provider: provider={provider} is absent from small markets; such episodes are skipped")
-        self.others, self.provider, self.render_mode = others, provider, self.market.render_mode
+        vars(self)["others"] = others
+        self.provider, self.render_mode = provider, self.market.render_mode
         self._name, self._rivals = agents[provider], self._load(0)
         self._rivals.warn_of_other_market(self.market.batch)
         self.observation_space, self.action_space = (
@@ -43,11 +51,42 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
             self.market.action_space(self._name),
         )
 
-    def _load(self, seed: int) -> LoadedPolicy:
-        found = load(self.others, seed=seed)
+    @property
+    def others(self) -> PolicyLike:
+        others: PolicyLike = vars(self)["others"]
+        return others
+
+    @others.setter
+    def others(self, others: PolicyLike) -> None:
+        if hasattr(self, "_rivals"):  # a subclass may assign it before there is a market
+            self._checked(others, 0).warn_of_other_market(self.market.batch)
+            self._has_new_others = True
+        vars(self)["others"] = others
+
+    def _checked(self, others: PolicyLike, seed: int) -> LoadedPolicy:
+        found = load(others, seed=seed)
         is_own_front_door = found.dispatch == "front_door" and self.market.batch.scenario.front_door
         if found.name == HINDSIGHT or (found.dispatch != "market" and not is_own_front_door):
             raise PolicyError(f"wwwserve/provider: others={found.name} controls all providers, and none is left to learn")
+        return found
+
+    def _warn_of_assignments_to_wrappers(self) -> None:
+        """A wrapper of Gymnasium keeps an assigned value to itself, and SB3's `set_attr` assigns to the outermost one."""
+        in_force = {"others": self.others, "provider": self.provider, "max_cycles": self.market.max_cycles}
+        for wrapper in callers("reset"):
+            if not isinstance(wrapper, gymnasium.Wrapper) or wrapper.unwrapped is not self:
+                continue
+            for name, value in in_force.items():
+                given = vars(wrapper).get(name, value)
+                if given is not value and not (isinstance(given, str | int) and given == value):
+                    way_out = _HOW_TO_SWAP if name == "others" else "make a new environment with this setting"
+                    warnings.warn(
+                        f"wwwserve/provider: {name} is set on the wrapper {type(wrapper).__name__}, which has no effect; {way_out}",
+                        stacklevel=3,
+                    )
+
+    def _load(self, seed: int) -> LoadedPolicy:
+        found = self._checked(self.others, seed)
         found.adapt(self.market.batch.terms)
         if self.market.batch.terms.elastic:
             found.attach(self.market.batch)
@@ -58,8 +97,12 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     ) -> tuple[NDArray[np.float32], dict[str, Any]]:
         """Start the first episode of a seed; without one, the next episode of the current or of a random one."""
         super().reset(seed=seed)
+        self._warn_of_assignments_to_wrappers()
         if seed is not None:
             self._rivals = self._load(seed)  # whose draws begin anew, too
+        elif self._has_new_others:
+            self._rivals = self._load(int(self.np_random.integers(2**31)))
+        self._has_new_others = False
         batch = self.market.batch
         for other in range(batch.providers):
             if other != self.provider:
