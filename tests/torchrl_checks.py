@@ -1,5 +1,8 @@
 """Checks of MarketTorchEnv and MarketTask. tests/test_adapters.py runs them in TorchRL's environment, which has no pytest."""
 
+import copy
+import multiprocessing
+import pickle
 import unittest
 from pathlib import Path
 from typing import Any
@@ -35,7 +38,7 @@ def batch_like(env: MarketTorchEnv, seed: int) -> wwwserve.BatchedMarket:
     return wwwserve.BatchedMarket(*made_of, networks=env.batch.networks, seed=seed)
 
 
-def experiment_of(task: MarketTask, algorithm: Any) -> Experiment:
+def experiment_of(task: MarketTask, algorithm: Any, **changes: Any) -> Experiment:
     settings = ExperimentConfig.get_from_yaml()
     settings.max_n_iters, settings.loggers, settings.save_folder, settings.checkpoint_at_end = 1, [], ".", True
     settings.evaluation_episodes, settings.evaluation_interval = 2, 16
@@ -43,10 +46,28 @@ def experiment_of(task: MarketTask, algorithm: Any) -> Experiment:
     settings.on_policy_n_envs_per_worker = settings.off_policy_n_envs_per_worker = 2
     settings.on_policy_minibatch_size = settings.off_policy_train_batch_size = settings.off_policy_memory_size = 16
     settings.on_policy_n_minibatch_iters = settings.off_policy_n_optimizer_steps = 1
+    vars(settings).update(changes)
     return Experiment(task, algorithm.get_from_yaml(), MlpConfig.get_from_yaml(), 0, settings)
 
 
+def next_episodes(env):
+    return {state.numpy().tobytes() for state in env.reset()["state"]}
+
+
 class Environment(unittest.TestCase):
+    def test_copies_play_the_same_episodes_only_with_a_seed(self):
+        for seed, different in ((None, 4), (1, 1)):
+            env = MarketTorchEnv(seed=seed)
+            env.reset()
+            fork = multiprocessing.get_context("fork")
+            queue = fork.SimpleQueue()
+            child = fork.Process(target=lambda env=env, queue=queue: queue.put(next_episodes(env)))
+            child.start()
+            child.join()
+            assert child.exitcode == 0
+            copies = [copy.deepcopy(env), pickle.loads(pickle.dumps(env)), env]
+            assert len(queue.get().union(*map(next_episodes, copies))) == different
+
     def test_arguments_mean_what_they_do_in_the_parallel_environment(self) -> None:
         for arguments in ARGUMENTS:
             with self.subTest(arguments):
@@ -120,6 +141,34 @@ class Task(unittest.TestCase):
             reloaded = Experiment.reload_from_file(str(checkpoint))
             assert reloaded.total_frames == 16
             assert reloaded.test_env.action_space.selection.learned == ["forward", "commit"]
+
+    def test_training_evaluation_and_a_resumed_run_have_episodes_of_their_own(self):
+        first = experiment_of(MarketTask(max_cycles=3), MappoConfig, evaluation_static=True)
+        trained = next_episodes(MarketTorchEnv(networks=2, seed=0))
+        evaluated = next_episodes(first.test_env)
+        first.test_env.set_seed(0)  # as a static evaluation does
+        assert next_episodes(first.test_env) == evaluated and not evaluated & trained
+        first.run()
+        (checkpoint,) = Path(first.folder_name).glob("checkpoints/*.pt")
+        resumed = Experiment.reload_from_file(str(checkpoint), {"max_n_iters": 2})
+        assert next_episodes(resumed.test_env) == evaluated
+        states = next(iter(resumed.collector))["state"][:, 0]
+        assert not {state.numpy().tobytes() for state in states} & (trained | evaluated)
+
+    def test_only_equal_tasks_share_a_name(self):
+        assert MarketTask().name == MarketTask(reward_scale=1, render_mode="ansi", **wwwserve.MARKETS["v4"]).name == "market"
+        others = [{"reward": {"team_share": 1}}, {"reward": {"team_share": 0.5}}, {"reward": next_episodes}, {"reward_scale": 2}]
+        tasks = [MarketTask(**arguments) for arguments in [*ARGUMENTS[:3], ARGUMENTS[4], *others]] + [
+            MarketTask(wwwserve.scenario("tiny"))
+        ]
+        assert len({task.name for task in tasks}) == len(tasks)
+        assert [pickle.loads(pickle.dumps(task)).name for task in tasks] == [task.name for task in tasks]
+
+    def test_ignored_assignments_are_refused(self):
+        for target in MarketTask(), MarketTorchEnv():
+            for name, value in (("heads", ["price"]), ("render_mode", "ansi")):
+                with self.assertRaisesRegex(AttributeError, f"{name} cannot be assigned"):
+                    setattr(target, name, value)
 
     def test_rewards_are_scaled(self) -> None:
         envs = [experiment_of(MarketTask(reward_scale=scale), MappoConfig).env_func() for scale in (1, 0.5)]

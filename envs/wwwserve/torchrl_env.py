@@ -1,9 +1,11 @@
 """A batch as an environment of TorchRL. Arrays go in and out; no Python runs per provider."""
 
 import math
+import os
 import secrets
 from pathlib import Path
 from typing import Any
+from weakref import WeakSet
 
 import numpy as np
 import torch
@@ -13,6 +15,7 @@ from torchrl.envs import EnvBase
 
 from wwwserve import MARKETS
 from wwwserve.envs import config_files
+from wwwserve.envs.attributes import MARKET_ARGUMENTS, fixed
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.env import MarketView
 from wwwserve.envs.render import Renderer
@@ -22,13 +25,24 @@ from wwwserve.envs.spaces import flat_masks, is_online
 from wwwserve.market.action import split_heads
 
 GROUP = "providers"
+_INSTANCES: "WeakSet[MarketTorchEnv]" = WeakSet()
 
 
+def _diverge_after_fork() -> None:
+    for env in _INSTANCES:
+        env.diverge_if_unseeded()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_diverge_after_fork)
+
+
+@fixed("render_mode", "selection", arguments=("market", "networks", "seed", *MARKET_ARGUMENTS))
 class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environment of its own
     """Markets as one TorchRL environment of batch size (networks,). They play the episodes of a `BatchedMarket`.
 
     networks    number of markets; the key `_reset` resets some of them
-    seed        of the episodes that the next reset starts, like `set_seed`; None = a random one
+    seed        of the episodes that the next reset starts, like `set_seed`; None = a random one, also in each copy
     arguments   those of `market_v4.parallel_env`, as in docs/environment.md. `actions` defaults to "flat", `mask` makes no
                 difference, the parts of a `reward` function have a row for each market, and `render` draws the first market.
                 `market="wwwserve", fixed_tables=True` makes the dispatch game, `market-v0`
@@ -64,8 +78,31 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         self._is_strict = arguments.get("invalid_action") == "raise"
         self._renderer = Renderer(batch, view.render_mode) if view.render_mode else None
         self._awaits_seed = batch.view_arrays["torchrl_awaits_seed"] = np.ones(networks, np.bool_)
-        self._set_seed(secrets.randbits(31) if seed is None else seed)
+        self._next_seed: int | None = None
+        self._first_networks: dict[int | None, int] = {}  # by seed
+        self._set_seed(seed)
         self._make_specs()
+        _INSTANCES.add(self)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        super().__setstate__({"_first_networks": {}} | state)
+        self.diverge_if_unseeded()
+        _INSTANCES.add(self)
+
+    def diverge_if_unseeded(self) -> None:
+        """Draw a new seed for the next episodes, unless a seed or a restored state determines them."""
+        if self._next_seed is None:
+            self._awaits_seed |= ~self.batch.is_restored
+
+    def skip_networks(self, count: int, seed: int | None) -> None:
+        """From the next reset on, let `seed` give the episodes of its networks from index `count` up."""
+        self._first_networks[seed] = count
+        if seed == self._next_seed:
+            self._awaits_seed[:] = True
+
+    @property
+    def current_seed(self) -> int | None:
+        return self._next_seed
 
     def _make_specs(self) -> None:
         networks, providers, entries = self.batch.observations.shape
@@ -100,7 +137,8 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
     def _reset(self, tensordict: TensorDictBase | None = None, *, seed: int | None = None) -> TensorDict:
         self._set_seed(seed)
         chosen = self._markets_in(tensordict, "_reset")
-        self.batch.reset(self._next_seed, only=chosen & self._awaits_seed)
+        seed = secrets.randbits(31) if self._next_seed is None else self._next_seed
+        self.batch.reset(seed, skip_networks=self._first_networks.get(seed, 0), only=chosen & self._awaits_seed)
         self.batch.reset(only=chosen & ~self._awaits_seed)
         self._awaits_seed &= ~chosen
         if self._renderer is not None and chosen[0]:
