@@ -126,7 +126,7 @@ def train_in(
     run = continued(keep_shipped_policy(run), StoredRun(earlier_folder(run.resume, folder)), occasion="start")
     announce_test_days(run)
     resumed, state = _prepare_folder(run, folder)
-    state.legs.append((resumed.steps if resumed else 0, command or default_command(asdict(run))))
+    state.legs.append((_steps_learned(run, resumed), command or default_command(asdict(run))))
     state.variant = variant or state.variant
     state.write(folder)
     for name, text in files.items():
@@ -170,9 +170,8 @@ def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, R
     state = RunState(tracker_id=tracker_id)
     if tracker_id:  # a tracked run that continues keeps its name
         state.variant = RunState.read(earlier).variant
-    if resumed and not isinstance(run.agents, Exported):  # whose search ends the same however often it is resumed
-        legs = RunState.read(earlier).legs or [(0, stored_command(earlier))]
-        state.legs = [(start, command) for start, command in legs if start < resumed.steps]
+    if resumed:
+        state.legs = _legs_up_to(resumed, run, earlier)
     if resumed and earlier.samefile(folder):
         if not _is_latest(resumed, folder):
             back_up_checkpoints(folder, resumed.steps)
@@ -183,6 +182,26 @@ def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, R
         _continue_metrics(run, earlier, folder, resumed.steps)
     inputs.write(folder, earlier if run.resume else None)
     return resumed, state
+
+
+def _steps_learned(run: RunConfig, resumed: "Checkpoint | None") -> int:
+    return resumed.steps if resumed and not isinstance(run.agents, Exported) else 0
+
+
+def _legs_up_to(resumed: "Checkpoint", run: RunConfig, earlier: Path) -> list[tuple[int, str]]:
+    """List the starts that have learned the checkpoint's weights, or a quote that this run may keep."""
+    from wwwserve.agents.training.algorithms.loop import QUOTE_SEARCH
+
+    steps = _steps_learned(run, resumed)
+    legs = RunState.read(earlier).legs or [(0, stored_command(earlier))]
+    legs = [(0 if isinstance(run.agents, Exported) else start, command) for start, command in legs if start <= resumed.steps]
+    if not legs or legs[-1][0] < steps:
+        return legs
+    if resumed.states.get(QUOTE_SEARCH, {}).get("log"):
+        learns = not isinstance(run.agents, Exported) and getattr(run.agents, "steps", 0) > steps
+        if learns or any(key.startswith("quote_search") for key in changed_settings(earlier, asdict(run))):
+            return legs
+    return legs[:-1]  # this run repeats whatever the last start did after the checkpoint
 
 
 def _continue_metrics(run: RunConfig, earlier: Path, folder: Path, steps: int) -> None:

@@ -142,6 +142,16 @@ def test_a_killed_search_continues_to_the_same_policy():
 
 
 @pytest.mark.long
+def test_a_kept_quote_lists_the_command_that_learned_it():
+    kill_in_search()
+    run("resume=job", "quote_search.share=0", folder="second")
+    card = read_card(run("resume=second", "quote_search.share=0", folder="third").policy)
+    search, keep = card["reproduce"].split(" && ")
+    assert "checkpoint_every" not in search
+    assert f"resume={search.rpartition('hydra.run.dir=')[2]} " in keep
+
+
+@pytest.mark.long
 def test_a_changed_source_is_refused_by_auto_and_searched_again_by_path(source, caplog):
     kill_in_search("resume=auto")
     with pytest.raises(ConfigError, match="changes settings"):

@@ -61,10 +61,10 @@ class RunState:
         earlier = resume = ""
         for number, ((start, command), (end, _)) in enumerate(pairwise(self.legs), 1):
             folder = f"runs/{name}/leg_{number}"
-            earlier += (
-                f"{command.removesuffix(SEE_CONFIG)}{resume} agents.checkpoint_every={end - start} hydra.run.dir={folder} && "
-            )
-            resume = f" resume={folder}/checkpoint_{end}.pt"
+            learns_levels = end > start  # otherwise only a quote
+            checkpoints = f" agents.checkpoint_every={end - start}" if learns_levels else ""
+            earlier += f"{command.removesuffix(SEE_CONFIG)}{resume}{checkpoints} hydra.run.dir={folder} && "
+            resume = f" resume={folder}/checkpoint_{end}.pt" if learns_levels else f" resume={folder}"
         last, comment, _ = self.legs[-1][1].partition(SEE_CONFIG)
         return earlier + last + resume + comment
 
