@@ -44,7 +44,6 @@ PAGES = (
             "paper",
             "pricing_game",
             "games",
-            "engines",
         )
     ),
     *sorted(ROOT.glob("benchmarks/*/README.md")),

@@ -161,8 +161,8 @@ def test_every_scenario_and_option_is_named() -> None:
     def named(*pages: str) -> set[str]:
         return {name for page in pages for name in re.findall(r"`([\w-]+)[`:]", prose(f"docs/{page}.md"))}
 
-    for group in ("env", "market"):
-        assert set(names(group)) - set(legacy_names(group)) <= named("scenarios")
+    for group, page in ("env", "scenarios"), ("market", "games"):
+        assert set(names(group)) - set(legacy_names(group)) <= named(page)
         assert all(f"`conf/{group}/{folder.name}`" in prose("docs/legacy.md") for folder in (ROOT / "conf" / group).glob("*/"))
     assert set(legacy_names("market")) <= named("legacy")
     assert {*names("agents"), *names("tracking")} <= named("training", "policies")

@@ -29,7 +29,7 @@ def table(results: Found) -> str:
         f"{markdown(heads, rows)}\n\nOne wave of {sum(results['arrivals']):,} requests on fake engines, of which {failed} failed, "
         f"beside the mean and range of {len(results['simulated']['policy']['attainment'])} simulated waves "
         f"(`{results['command']}`). A pod counts from its creation until it is gone. "
-        "The first pod ends late, because [the floor](capacity.md#the-floor) remembers a peak for 10 minutes."
+        "The first pod ends late, because [the floor](../../docs/capacity.md#the-floor) remembers a peak for 10 minutes."
     )
 
 

@@ -5,6 +5,7 @@ Run `make docs` after a change; a test fails while the file is stale.
 
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import groupby
 from pathlib import Path
 
 from live_bridge.config import FIRST, setting_docs
@@ -80,9 +81,8 @@ def metrics_table() -> str:
 def bounds_table() -> str:
     """Return the table of bounds of `live_bridge compare`, with reasons."""
     head = ("metric", f"load <= {EASY:g}", f"<= {HARD:g}", "above", "why")
-    return table(
-        head, [(f"`{bound.metric}`", *bound.limits("points"), bound.reason) for bound in (*BOUNDS, *ELASTIC_BOUNDS, PRICE, CACHE)]
-    )
+    alike = groupby((*BOUNDS, *ELASTIC_BOUNDS, PRICE, CACHE), lambda bound: (*bound.limits("points"), bound.reason))
+    return table(head, [(", ".join(f"`{bound.metric}`" for bound in bounds), *cells) for cells, bounds in alike])
 
 
 TABLES = {"first settings": first_settings_table, "settings": settings_table, "metrics": metrics_table, "bounds": bounds_table}
