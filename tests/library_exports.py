@@ -4,6 +4,7 @@ test_library_exports.py runs it in each library's environment: `python -m tests.
 """
 
 import sys
+import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -50,7 +51,9 @@ def selection_in(arguments: dict[str, Any]) -> Selection:
     return Selection(106, wwwserve.terms("open").markups, *map(arguments.get, ("heads", "fixed_levels", "entries")))
 
 
-def experiment_of(algorithm: str, arguments: dict[str, Any], model: Any = None, *, shares: bool = True) -> Any:
+def experiment_of(
+    algorithm: str, arguments: dict[str, Any], model: Any = None, *, shares: bool = True, task_class: Any = None
+) -> Any:
     from benchmarl import algorithms
     from benchmarl.experiment import Experiment, ExperimentConfig
     from benchmarl.models import MlpConfig
@@ -64,7 +67,7 @@ def experiment_of(algorithm: str, arguments: dict[str, Any], model: Any = None, 
     settings.off_policy_memory_size, settings.evaluation_episodes = 16, 1
     settings.evaluation, settings.loggers, settings.save_folder = False, [], "."
     config = getattr(algorithms, f"{algorithm}Config").get_from_yaml()
-    task = wwwserve.MarketTask("waves", reward_scale=0.1, decision_interval_s=30, **arguments)
+    task = (task_class or wwwserve.MarketTask)("waves", reward_scale=0.1, decision_interval_s=30, **arguments)
     return Experiment(task, config, model or critic, 0, settings, critic_model_config=critic)
 
 
@@ -95,12 +98,41 @@ def benchmarl() -> None:
         assert (card["action"]["interval_s"], card["training"]["agent_steps"]) == (30, 16 * 12)
     check_refusal(experiment_of("Ippo", two, shares=False), "train with share_policy_params=True")
     check_refusal(experiment_of("Ippo", two, GruConfig.get_from_yaml()), "use MlpConfig")
+    torchrl_refusals()
+
+
+def torchrl_refusals() -> None:
+    from tensordict.nn import TensorDictModule, TensorDictSequential
+    from torchrl.envs import VecNorm
+    from torchrl.modules import MLP, MultiAgentMLP, ProbabilisticActor, QValueActor
+
+    from tests.transformed_tasks import HalvedInTraining, Normalised
+
+    experiment = experiment_of("Ippo", {"heads": ["commit"]}, task_class=Normalised)
+    experiment.run()
+    [statistics] = (part for part in experiment.test_env.transform.modules() if isinstance(part, VecNorm))
+    experiment.test_env.reset()
+    before = statistics._td.clone()
+    check_refusal(experiment, "transform observations")
+    assert (statistics._td == before).all()
+    check_refusal(experiment_of("Ippo", {"heads": ["commit"]}, task_class=HalvedInTraining), "transform actions")
+
+    module = TensorDictModule(MLP(106, 20, num_cells=[8]), ["observation"], ["logits"])
+    for policy in (
+        MultiAgentMLP(106, 20, 12, centralized=False, share_params=True),
+        ProbabilisticActor(module, ["logits"], distribution_class=torch.distributions.Categorical),
+        QValueActor(MLP(106, 20, num_cells=[8]), action_space="categorical"),
+        TensorDictSequential(module, TensorDictModule(torch.nn.Softmax(-1), ["logits"], ["probs"])),
+    ):
+        check_refusal(policy, "must map observations (n, 106)")
 
 
 def rllib() -> None:
     """Modules are built without an algorithm, which the tutorial's test starts."""
     from ray.rllib.algorithms.dqn import DQNConfig
     from ray.rllib.algorithms.ppo import PPOConfig
+    from ray.rllib.connectors.env_to_module import MeanStdFilter
+    from ray.rllib.env.single_agent_env_runner import SingleAgentEnvRunner
     from ray.rllib.examples.rl_modules.classes.action_masking_rlm import ActionMaskingTorchRLModule
 
     def module_of(config: Any, arguments: dict[str, Any], *, masks: bool = False, **model: Any) -> Any:
@@ -131,9 +163,14 @@ def rllib() -> None:
     check_export(dqn, "dqn", "q_values", selection_in(two), most_valuable)
     check_refusal(module_of(PPOConfig(), {}, use_lstm=True), "use_lstm=False")
     check_refusal(dqn.as_multi_rl_module(), "get_module")
+    gymnasium.register("provider", lambda **_: wwwserve.ProviderEnv("waves", others="random", market="open"))
+    config = PPOConfig().environment("provider").env_runners(env_to_module_connector=lambda *_, **__: MeanStdFilter())
+    runner = SingleAgentEnvRunner(config=config)
+    check_refusal(runner.module, "MeanStdFilter")
 
 
 if __name__ == "__main__":
     torch.set_num_threads(1)
     torch.manual_seed(0)
+    warnings.filterwarnings("error", ".*cannot play a copy")
     {"benchmarl": benchmarl, "rllib": rllib}[sys.argv[1]]()

@@ -6,15 +6,16 @@ The folder is written and checked before it gets its name. `put_start` loads an 
 import copy
 import hashlib
 import inspect
-import io
 import logging
 import math
 import os
+import sys
 import tempfile
+import threading
 import warnings
 from collections import OrderedDict
-from collections.abc import Mapping, Sequence
-from contextlib import redirect_stderr, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -34,8 +35,9 @@ from stable_baselines3.common.vec_env import VecNormalize
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations, score_gap
+from wwwserve.agents.policies.export_environment import check_environment
 from wwwserve.agents.policies.export_layers import WARM_START_RULE, linear_layers
-from wwwserve.agents.policies.export_libraries import Network, network_of
+from wwwserve.agents.policies.export_libraries import Network, gives_q_values, model_of, network_of
 from wwwserve.agents.policies.fleet_rules import CEILING
 from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.policies.policy import (
@@ -85,6 +87,8 @@ LOG_PROB_TOLERANCE = 1e-4
 DEFAULT_INTERVAL_S = 20.0
 _TORCH_CACHE = "TORCHINDUCTOR_CACHE_DIR"
 """torch sets it when it loads its exporter."""
+_EXPORTING = threading.RLock()
+"""Held during an export, since torch's exporter and the silencing of it change the whole process."""
 _RECURRENT_RULE = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
 _SERVABLE = 'train in an environment with mask="info", and without wrappers that change observations'
 
@@ -237,6 +241,13 @@ def _logit_count(actor: torch.nn.Module, version: int) -> int:
     return 0
 
 
+@contextmanager
+def _one_at_a_time() -> Iterator[None]:
+    with _EXPORTING:
+        yield
+
+
+@_one_at_a_time()
 def export(
     policy: torch.nn.Module | BaseAlgorithm | PolicyLike | Any,
     folder: str | Path,
@@ -267,8 +278,8 @@ def export(
     heads, fixed_levels  of the training, if the network has outputs for only some heads; None = the environment's, or all
     q_values       whether an actor's outputs are Q-values of flat actions. The policy then takes the best allowed action
     returns  folder
-    errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that acts differently
-             on observations from the simulator
+    errors   PolicyError for a policy of another layout, weights that are not finite, an environment that changes observations
+             or actions, or an ONNX file that acts differently on observations from the simulator
     """
     target = Path(folder)
     trained = network_of(policy, target.name)
@@ -278,29 +289,35 @@ def export(
             rule = "all arguments but policy and folder need a torch module or a model"
             raise PolicyError(f"{target.name}: {rule}, got {type(policy).__name__}; leave them out to copy a trained policy")
         return _copy_trained(cast(PolicyLike, policy), target)
+    is_own_run = origin is not None
+    has_interval = decision_interval_s is not None
+    model = None if is_own_run and not isinstance(policy, BaseAlgorithm) else model_of(policy)
+    is_module = not isinstance(trained, SB3Policy | Network)
     terms = _training_terms(policy if isinstance(policy, BaseAlgorithm) else trained)
     if decision_interval_s is None:
         decision_interval_s = terms.get("decision_interval_s", DEFAULT_INTERVAL_S)
-    if price_levels is None:
-        price_levels = terms.get("price_levels")
+    price_levels = terms.get("price_levels") if price_levels is None else price_levels
     if not 0.0 < decision_interval_s < math.inf:
         raise PolicyError(f"{target.name}: decision_interval_s must be above 0 and finite, got {decision_interval_s}")
     network_steps = trained.agent_steps if isinstance(trained, Network) else 0
     steps = policy.num_timesteps if isinstance(policy, BaseAlgorithm) else network_steps
-    origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
+    origin = origin or _bare_origin(decision_interval_s, steps)
     selection = selection_of(trained)
-    if selection and price_levels is None:
-        price_levels = selection.markups
-    markups = _markups(target.name, price_levels, origin)
+    markups = _markups(target.name, selection.markups if selection and price_levels is None else price_levels, origin)
     actor = _copy_actor(trained, target.name)
+    if is_module and not selection:
+        _check_module(actor, model, target.name)
     selection = _selection(selection, actor, target.name, markups, heads, fixed_levels)
+    if is_module and gives_q_values(trained, model):
+        q_values = q_values or _logit_count(actor, version_of(actor)) == math.prod(selection.sizes)
     flat = _flat_kind(trained, actor, selection, target.name, q_values=q_values)
     if isinstance(trained, SB3Policy) and not flat:
         widen(actor, selection)
     elif flat or selection.fixed or selection.entries:
         actor = Selected(actor, selection, flat)
     _check_logits(actor.eval(), target.name, selection if flat else None, len(markups))
-    vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
+    vec_normalize = vec_normalize or _vec_normalize_of(model, target.name)
+    check_environment(None if is_own_run else model or policy, selection, target.name, has_interval=has_interval)
     if vec_normalize is not None and vec_normalize.norm_obs:
         actor = _NormalizedActor(actor, vec_normalize, target.name, selection.entry_indices).eval()
     _check_decisions(actor, target.name)
@@ -319,6 +336,60 @@ def export(
         else:
             os.rename(staging, target)
     return target
+
+
+def _bare_origin(decision_interval_s: float, steps: int) -> Origin:
+    return Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
+
+
+def _check_part(part: torch.nn.Module, model: BaseAlgorithm, name: str) -> None:
+    """A part of an SB3 model must give the outputs of the whole. A target network lags behind it, and is whole too."""
+    if isinstance(part, BasePolicy):
+        return
+    whole = _copy_actor(cast(torch.nn.Module, network_of(model, name)), name)
+    seen = torch.rand(8, flatdim(model.observation_space), generator=torch.Generator().manual_seed(0))
+    with suppress(Exception), torch.no_grad():
+        if torch.allclose(part(seen), whole(seen)):
+            return
+    raise PolicyError(
+        f"{name}: the network must map observations to the model's logits or Q-values, got {type(part).__name__}, "
+        f"which is only a part of a {type(model).__name__}; pass the model itself"
+    )
+
+
+def _check_module(actor: torch.nn.Module, model: BaseAlgorithm | None, name: str) -> None:
+    """Refuse a module that maps no version of the observation to a row of numbers, before its heads are blamed."""
+    if model is not None:
+        _check_part(actor, model, name)
+    sizes = [actor.observation_size] if hasattr(actor, "observation_size") else [*SIZE_BY_VERSION.values()]
+    faults = {size: _module_fault(actor, cast(int, size)) for size in sizes}
+    if not all(faults.values()):
+        return
+    size = SIZE_BY_VERSION[OPEN_VERSION]
+    raise PolicyError(
+        f"{name}: the actor must map observations (n, {size}), or those of an older market, to one tensor of logits or Q-values "
+        f"(n, outputs) for any n, but {type(actor).__name__} {faults.get(size, faults[sizes[0]])}; "
+        "pass one provider's network, without a TensorDict, a distribution or an axis of agents. "
+        "A shared MultiAgentMLP returns it from get_stateful_net(). "
+        f"Also pass the heads of a network that has only some, and {_SERVABLE}. {_RECURRENT_RULE}"
+    )
+
+
+def _module_fault(actor: torch.nn.Module, size: int) -> str | None:
+    memory_size = getattr(actor, "memory_size", 0)
+    for rows in (2, 3):
+        try:
+            with torch.no_grad(), torch.random.fork_rng(devices=[]):
+                output = actor(*(torch.zeros(rows, width) for width in (size, memory_size) if width))
+        except Exception as error:  # noqa: BLE001 - the refusal quotes it
+            return f"raises {error!r}"
+        if memory_size and isinstance(output, tuple | list):
+            output = output[0]
+        if not isinstance(output, torch.Tensor):
+            return f"returns a {type(output).__name__}"
+        if output.ndim != 2 or len(output) != rows:
+            return f"returns the shape {tuple(output.shape)} for n = {rows}"
+    return None
 
 
 def _translate(actor: torch.nn.Module, name: str) -> bytes:
@@ -347,7 +418,7 @@ def _copy_trained(policy: PolicyLike, target: Path) -> Path:
 def check_exportable(policy: torch.nn.Module, name: str, price_levels: Sequence[float] | None) -> None:
     """Raise the PolicyError of an export before the training is paid for. torch's random numbers stay as they are."""
     with tempfile.TemporaryDirectory() as scratch, torch.random.fork_rng(devices=[]):
-        export(policy, Path(scratch, name), price_levels=price_levels)
+        export(policy, Path(scratch, name), _bare_origin(DEFAULT_INTERVAL_S, 0), price_levels=price_levels)
 
 
 def _training_terms(policy: torch.nn.Module | BaseAlgorithm) -> Mapping[str, Any]:
@@ -437,6 +508,37 @@ def add_scores(folder: str | Path, scores: Scores, **entries: Any) -> None:
     write_whole(Path(folder) / CARD_FILE, _dump(card | plain(entries)).encode())
 
 
+class _MutedStream:
+    """Drops what one thread writes, and passes on the rest."""
+
+    def __init__(self, stream: Any) -> None:
+        self.stream = stream
+        self.thread: int | None = threading.get_ident()
+
+    def write(self, text: str) -> int:
+        return len(text) if threading.get_ident() == self.thread or self.stream is None else int(self.stream.write(text) or 0)
+
+    def flush(self) -> None:
+        if self.stream is not None:
+            self.stream.flush()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.stream, name)
+
+
+@contextmanager
+def _muted_stderr() -> Iterator[None]:
+    muted = _MutedStream(sys.stderr)
+    sys.stderr = muted
+    try:
+        yield
+    finally:
+        muted.thread = None  # a logging handler that was created meanwhile keeps this stream
+        if sys.stderr is muted:
+            sys.stderr = muted.stream
+
+
+@_one_at_a_time()
 def to_onnx(actor: torch.nn.Module) -> bytes:
     """Translate an actor to one self-contained ONNX file with any number of rows; the same actor gives the same bytes."""
     widths = [SIZE_BY_VERSION[version_of(actor)], *filter(None, [getattr(actor, "memory_size", 0)])]
@@ -445,7 +547,7 @@ def to_onnx(actor: torch.nn.Module) -> bytes:
     had_cache = _TORCH_CACHE in os.environ
     logger.setLevel(logging.ERROR)  # it warns that torchvision is not there
     try:
-        with warnings.catch_warnings(), redirect_stderr(io.StringIO()):  # on a failure, torch prints its graph
+        with warnings.catch_warnings(), _muted_stderr():  # on a failure, torch prints its graph
             warnings.simplefilter("ignore", FutureWarning)  # of torch about itself
             warnings.filterwarnings("ignore", ".*The axis name")  # both inputs have n rows
             program = torch.onnx.export(
@@ -497,7 +599,13 @@ def _copy_actor(policy: torch.nn.Module, name: str) -> torch.nn.Module:
         raise PolicyError(f"{name}: its forward takes a state. {_RECURRENT_RULE}; set memory_size = 0 if it keeps none")
     outputs = (value for layer in policy.modules() for value in vars(layer).values() if isinstance(value, torch.Tensor))
     detached = {id(value): value.detach().clone() for value in outputs}  # torch refuses to copy a result that a layer has kept
-    actor = copy.deepcopy(policy, detached).to("cpu", torch.float32)
+    try:
+        actor = copy.deepcopy(policy, detached).cpu().float()
+    except Exception as error:
+        raise PolicyError(
+            f"{name}: export must copy the network, but copying {type(policy).__name__} raises {error!r}; "
+            "pass only the layers that map observations to logits or Q-values"
+        ) from error
     for key, weight in actor.state_dict().items():
         if isinstance(weight, torch.Tensor) and not torch.isfinite(weight).all():
             bad = weight[~torch.isfinite(weight)][0].item()

@@ -1,15 +1,17 @@
 """Finds the network in what SB3's Q-learners, BenchMARL and RLlib train. The last two are imported only for objects of theirs."""
 
 import copy
+import gc
 import sys
+import warnings
 from collections.abc import Callable
 from typing import Any
 
 import torch
 from gymnasium.spaces import Box, Dict, Discrete, Space
-from sb3_contrib.qrdqn.policies import QRDQNPolicy
+from sb3_contrib.qrdqn.policies import QRDQNPolicy, QuantileNetwork
 from stable_baselines3.common.base_class import BaseAlgorithm
-from stable_baselines3.dqn.policies import DQNPolicy
+from stable_baselines3.dqn.policies import DQNPolicy, QNetwork
 
 from wwwserve.agents.policies.registry import PolicyError
 
@@ -43,7 +45,11 @@ def network_of(policy: object, name: str) -> torch.nn.Module | None:
         policy = policy.policy
     if isinstance(policy, DQNPolicy | QRDQNPolicy):
         return _from_q_policy(policy)
-    if _is_instance(policy, "benchmarl.experiment", "Experiment"):
+    if isinstance(policy, QuantileNetwork):
+        layers = torch.nn.Sequential(policy, _MeanOfQuantiles())
+        spaces = policy.observation_space, policy.action_space
+        return Network(layers, spaces, lambda seen, _: copy.deepcopy(layers).cpu().eval()(seen), q_values=True)
+    if is_experiment(policy):
         return _from_experiment(policy, name)
     if _is_instance(policy, "ray.rllib.algorithms.algorithm", "Algorithm") or _is_instance(
         policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule"
@@ -52,6 +58,34 @@ def network_of(policy: object, name: str) -> torch.nn.Module | None:
     if _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule"):
         return _from_rl_module(policy, name)
     return policy if isinstance(policy, torch.nn.Module) else None
+
+
+def is_experiment(policy: object) -> bool:
+    return _is_instance(policy, "benchmarl.experiment", "Experiment")
+
+
+def model_of(policy: object) -> BaseAlgorithm | None:
+    """Return the SB3 model that a policy or layer is a part of, if it still exists. Only the model knows the environment."""
+    if isinstance(policy, BaseAlgorithm):
+        return policy
+    models = [model for model in _instances(BaseAlgorithm) if hasattr(model, "policy")]
+    return next((model for model in models if any(part is policy for part in model.policy.modules())), None)
+
+
+def gives_q_values(module: torch.nn.Module, model: BaseAlgorithm | None) -> bool:
+    """Whether a module ends in a Q-network of SB3, or is a part of a DQN."""
+    if isinstance(module, QNetwork) or (model is not None and isinstance(model.policy, DQNPolicy)):
+        return True
+    return isinstance(module, torch.nn.Sequential) and len(module) > 0 and gives_q_values(module[-1], None)
+
+
+def _instances(kind: type) -> list[Any]:
+    """A network has no reference to what trains it, so the trainer is looked for among the living objects."""
+    kinds = [kind]
+    for known in kinds:
+        kinds.extend(known.__subclasses__())
+    wanted = set(map(id, kinds))
+    return [value for value in gc.get_objects() if id(type(value)) in wanted]
 
 
 def _is_instance(value: object, module: str, class_name: str) -> bool:
@@ -100,10 +134,6 @@ def _from_experiment(experiment: Any, name: str) -> Network:
     if len(models[0].in_keys) != 1:
         raise PolicyError(f"{name}: the policy must read only the observation, got {models[0].in_keys}; see observation_spec")
     [key] = models[0].in_keys
-    for transform in experiment.task.get_env_transforms(experiment.test_env):
-        if key in (transform.out_keys or ()):
-            got = type(transform).__name__
-            raise PolicyError(f"{name}: the task must not transform observations, got {got}; remove it, or {_OWN_MODULE}")
     output = models[-1].out_key
 
     def scorer(seen: torch.Tensor, allowed: torch.Tensor) -> torch.Tensor:
@@ -151,12 +181,35 @@ class _RLModuleLayers(torch.nn.Module):
         return self.module.forward_inference({"obs": observation})["action_dist_inputs"]
 
 
+def _check_connectors(module: Any, name: str) -> None:
+    """Look at the connectors of the EnvRunner that plays a module, if that is in this process."""
+    from ray.rllib.connectors.env_to_module import MeanStdFilter
+    from ray.rllib.env.env_runner import EnvRunner
+
+    for runner in map(vars, _instances(EnvRunner)):
+        played: Any = runner.get("module")
+        if not any(part is module for part in (played.values() if hasattr(played, "values") else [played])):
+            continue
+        for pipeline in ("_env_to_module", "_module_to_env"):
+            for connector in getattr(runner.get(pipeline), "connectors", ()):
+                got = type(connector).__name__
+                way_out = "train without it, or export a torch module that includes it"
+                if isinstance(connector, MeanStdFilter):
+                    raise PolicyError(f"{name}: a connector must not transform observations, got {got}; {way_out}")
+                if not type(connector).__module__.startswith("ray.rllib.connectors."):
+                    warnings.warn(
+                        f"{name}: the export leaves out the connector {got}; if it transforms observations or actions, {way_out}",
+                        stacklevel=2,
+                    )
+
+
 def _from_rl_module(module: Any, name: str) -> Network:
     if module.is_stateful():
         raise PolicyError(
             f"{name}: an RLlib module must keep no state, got a recurrent one; train with use_lstm=False, or wrap it in a torch "
             "module with the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
         )
+    _check_connectors(module, name)
     space, key = module.observation_space, None
     if isinstance(space, Dict) and len(space) == 2 and MASK in space.spaces:
         [key] = space.spaces.keys() - {MASK}
