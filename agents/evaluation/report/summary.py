@@ -32,7 +32,7 @@ class Comparison:
     @classmethod
     def as_served(cls, results: Sequence[ServedResult], subject: Deployment, shipped: Deployment) -> "Comparison":
         metrics = {_name(one.deployment): one.metrics() for one in results}
-        return cls(metrics, _name(subject), _name(shipped), "the shipped provider", is_served=True)
+        return cls(metrics, _name(subject), _name(shipped), "the default provider", is_served=True)
 
     @property
     def episodes(self) -> int:

@@ -34,12 +34,12 @@ VALIDATION_SEED = 3_500_000
 _TARGET_CONFIDENCE = 0.84
 """That a candidate meets the target. With many episodes, this is a margin of one standard error."""
 _SLOW_TOLERANCE = 0.01
-"""Attainment that a candidate may lose to the shipped provider on slower engines, below the target."""
+"""Attainment that a candidate may lose to the default provider on slower engines, below the target."""
 
 
 @dataclass(frozen=True)
 class Advice:
-    """How nodes should serve a run's policy, or the shipped provider in its place."""
+    """How nodes should serve a run's policy, or the default provider in its place."""
 
     policy: str
     reserve: str
@@ -134,7 +134,7 @@ def advise_fine_tuning(
 
 
 def _score(run: RunSettings, candidates: Sequence[Deployment], episodes: int, tracker: Tracker, steps: int) -> list[ServedResult]:
-    """Print and log the candidates beside the shipped provider and the control."""
+    """Print and log the candidates beside the default provider and the constant."""
     others = [replace(other, reserve=candidates[-1].reserve) for other in (shipped_provider(run.market), control(run.market))]
     days = f", on {run.env.recorded.split or 'test'} days" if run.env.recorded else ""
     title = f"as served{days}, at a target of {target_of(run):g}"
@@ -167,7 +167,7 @@ def rejection_reason(candidate: ServedResult, shipped: ServedResult, target: flo
 def _advise(
     run: RunSettings, settings: FineTuning, candidates: Sequence[Deployment], shipped: Deployment
 ) -> tuple[Deployment, str]:
-    """Choose the best candidate that passes validation, also on slower engines, or else the shipped provider."""
+    """Choose the best candidate that passes validation, also on slower engines, or else the default provider."""
     env = windows_of(run.env.for_training(), settings.validation_s)
     usual = Simulation(env=env, market=run.market)
     slow = Simulation(env=replace(env, engine_slowdown=settings.slowdown * env.engine_slowdown), market=run.market)

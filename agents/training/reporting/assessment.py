@@ -129,7 +129,7 @@ def lead_metrics(name: str, lead: Estimate) -> dict[str, float]:
 
 
 def assess_fine_tuning(run: RunSettings, settings: FineTuning, result: Result, tracker: Tracker) -> Assessment:
-    """Compare the policy as served with the shipped provider."""
+    """Compare the policy as served with the default provider."""
     assert result.policy
     notes = _score_quote(run, result, tracker)
     served, advice = advise_fine_tuning(run, settings, result.policy, tracker, result.agent_steps)
