@@ -66,8 +66,9 @@ def load(name_or_path: PolicyLike, *, seed: int = 0) -> LoadedPolicy:
     found = find(text)
     policy: Policy
     if found.folder is not None:
-        if found.levels is None:
-            return _load_folder(found.folder, seed)
+        if found.levels is None or members_of(found.folder):
+            loaded = _load_folder(found.folder, seed, found.levels)
+            return loaded if found.levels is None else replace(loaded, name=text)
         policy = PartlyFixedPolicy(found.folder, found.levels, sample_seed=seed)
     elif CLASS.fullmatch(text):
         policy = _make(text, _import(text))
@@ -169,15 +170,19 @@ def load_trained(folder: PolicyLike, *, sample_seed: int | None = 0) -> LoadedPo
     return loaded
 
 
-def _load_folder(folder: Path, sample_seed: int | None) -> LoadedPolicy:
+def _load_folder(folder: Path, sample_seed: int | None, levels: Sequence[int] | None = None) -> LoadedPolicy:
     members = [
-        _load_folder(member, None if sample_seed is None else member_seed(sample_seed, index))
+        _load_folder(member, None if sample_seed is None else member_seed(sample_seed, index), levels)
         for index, member in enumerate(members_of(folder))
     ]
     if members:
         name = folder.resolve().name
         return replace(members[0], name=name, policy=Lineup(name, members, read_card(folder)))
-    policy = OnnxPolicy(folder, sample_seed=sample_seed)
+    policy = (
+        OnnxPolicy(folder, sample_seed=sample_seed)
+        if levels is None
+        else PartlyFixedPolicy(folder, levels, sample_seed=sample_seed)
+    )
     return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))
 
 

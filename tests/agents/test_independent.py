@@ -7,6 +7,7 @@ from fake_batch import FakeBatch
 from learners import ROWS, Notes, same, train, weights
 
 from live_bridge.scheduler.policy_runner import load_policy
+from wwwserve.agents.policies.inference import PartlyFixedPolicy
 from wwwserve.agents.policies.policy import Lineup, LoadedPolicy, load, mix_policies
 from wwwserve.agents.policies.registry import PolicyError, policy_files, policy_of_provider
 from wwwserve.agents.training import run as program
@@ -89,7 +90,6 @@ def test_a_run_exports_each_provider_and_keeps_the_policy_that_it_replaces(tmp_p
     digests = [member.policy.card["policy_sha256"] for member in load(folder).policy.members]
     assert len(set(digests)) == 2
     assert [load(policy_of_provider(str(folder), node)).policy.card["policy_sha256"] for node in range(4)] == digests * 2
-    with pytest.raises(PolicyError, match="provider_0"):
-        load(f"{folder}:x-x-4")
+    assert [type(member.policy) for member in load(f"{folder}:x-x-4").policy.members] == [PartlyFixedPolicy] * 2
     with pytest.raises(PolicyError, match="a node runs one"):
         load_policy(str(folder), 20.0, 0)
