@@ -164,11 +164,10 @@ class Task(unittest.TestCase):
         assert len({task.name for task in tasks}) == len(tasks)
         assert [pickle.loads(pickle.dumps(task)).name for task in tasks] == [task.name for task in tasks]
 
-    def test_ignored_assignments_are_refused(self):
+    def test_ignored_assignments_warn(self):
         for target in MarketTask(), MarketTorchEnv():
-            for name, value in (("heads", ["price"]), ("render_mode", "ansi")):
-                with self.assertRaisesRegex(AttributeError, f"{name} cannot be assigned"):
-                    setattr(target, name, value)
+            with self.assertWarnsRegex(UserWarning, "heads is an argument"):
+                target.heads = ["price"]
 
     def test_rewards_are_scaled(self) -> None:
         envs = [experiment_of(MarketTask(reward_scale=scale), MappoConfig).env_func() for scale in (1, 0.5)]

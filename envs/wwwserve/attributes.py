@@ -1,6 +1,7 @@
 """Guards against assignments that an environment would ignore."""
 
 import inspect
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
@@ -28,16 +29,19 @@ class _Fixed:
             raise AttributeError(f"{type(instance).__name__!r} object has no attribute {self._name!r}") from None
 
     def __set__(self, instance: Any, value: Any) -> None:
-        is_ignored = not self._is_stored or vars(instance).get(self._name, value) != value
-        if is_ignored and type(instance) is self._owner:
-            raise AttributeError(f"{self._owner.__name__}: {self._name} cannot be assigned, got {value!r}; {self._way_out}")
+        if type(instance) is self._owner:
+            place = f"{self._owner.__name__}: {self._name}"
+            if not self._is_stored:  # a program may keep a value of its own under this name
+                warnings.warn(f"{place} is an argument, so assigning it has no effect; {self._way_out}", stacklevel=2)
+            elif vars(instance).get(self._name, value) != value:
+                raise AttributeError(f"{place} cannot be assigned, got {value!r}; {self._way_out}")
         vars(instance)[self._name] = value
 
 
 def fixed(
     *attributes: str, arguments: Iterable[str] = (), way_out: str = "make a new environment with this setting"
 ) -> Callable[[Class], Class]:
-    """Make a class refuse changes of `attributes`, and any assignment to `arguments`, which its constructor does not store."""
+    """Make a class refuse changes of `attributes`, and warn of assignments to `arguments`, which its constructor does not store."""
 
     def decorate(owner: Class) -> Class:
         for name in (*attributes, *arguments):

@@ -1,4 +1,4 @@
-"""An assignment to an environment applies, or is refused."""
+"""An assignment to an environment applies, is refused, or warns."""
 
 import pytest
 
@@ -16,13 +16,15 @@ ENVIRONMENTS = {
 
 
 @pytest.mark.parametrize("kind", ENVIRONMENTS)
-def test_settings_that_only_the_constructor_reads_are_refused(kind):
+def test_settings_that_only_the_constructor_reads_are_reported(kind):
     env = ENVIRONMENTS[kind]()
     env.render_mode = None  # no change
-    for name, value in ("render_mode", "ansi"), ("heads", ["commit"]):
-        with pytest.raises(AttributeError, match=f"{name} cannot be assigned"):
-            setattr(env, name, value)
+    with pytest.raises(AttributeError, match="render_mode cannot be assigned"):
+        env.render_mode = "ansi"
     assert env.render_mode is None and not hasattr(env, "heads")
+    with pytest.warns(UserWarning, match="heads is an argument"):
+        env.heads = ["commit"]
+    assert env.heads == ["commit"]
 
 
 def test_max_cycles_applies_through_the_order_check():
@@ -34,6 +36,7 @@ def test_max_cycles_applies_through_the_order_check():
     assert all(env.truncations.values())
 
 
+@pytest.mark.filterwarnings("error:.*is an argument")
 def test_a_subclass_may_store_its_arguments():
     class Own(wwwserve.MarketParallelEnv):
         def __init__(self, scenario):
