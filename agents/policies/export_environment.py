@@ -23,8 +23,11 @@ from wwwserve.envs.selection import Selection
 from wwwserve.envs.spaces import flat_masks, is_online
 from wwwserve.market.action import split_heads
 
-_STEPS = 16
+_STEPS, _STEPS_IN_DOUBT = 16, 96
+"""The second applies once something differs, to tell noise from a transform."""
 _TOLERANCE = 1e-5
+_MAX_NOISE = 0.2
+"""Root mean square of noise on observations, whose entries lie between 0 and 1."""
 
 Play = Generator[tuple[np.ndarray, np.ndarray | None], np.ndarray, None]
 """Yields the observations and masks that a policy gets, a row for each agent, and is sent its actions."""
@@ -47,9 +50,9 @@ def _check_model(model: BaseAlgorithm, selection: Selection, name: str, *, has_i
     if original is None:
         return
 
-    def check() -> None:
+    def check() -> bool:
         if not _batches(original) and not _may_transform(original):
-            return
+            return False
         env = _copy_env(original)
         statistics = unwrap_vec_normalize(env)
         if statistics is not None:
@@ -63,7 +66,7 @@ def _check_model(model: BaseAlgorithm, selection: Selection, name: str, *, has_i
                 seen = env.step(actions)[0]
 
         is_flat = not model.action_space.shape
-        _compare(env, play(), selection, name, statistics, is_flat=is_flat, has_interval=has_interval)
+        return _compare(env, play(), selection, name, statistics, is_flat=is_flat, has_interval=has_interval)
 
     _run(check, name)
 
@@ -92,24 +95,24 @@ def _check_experiment(experiment: Any, selection: Selection, name: str, *, has_i
             data[group, "action"] = torch.as_tensor(actions).reshape(blank.shape).to(blank)
             data = env.step_and_maybe_reset(data)[1]
 
-    def check() -> None:
+    def check() -> bool:
         originals = [experiment.test_env]
         if experiment.test_env.batch_size:  # otherwise the training runs several like it, perhaps in other processes
             collector = getattr(experiment, "collector", None)
             running = getattr(experiment, "rollout_env", getattr(collector, "env", None))
             originals.append(experiment.env_func() if running is None else running)
-        for original in originals:
-            env = _copy_env(original)
-            _compare(env, play(env), selection, name, None, is_flat=True, has_interval=has_interval)
+        envs = map(_copy_env, originals)
+        return True in [_compare(env, play(env), selection, name, None, is_flat=True, has_interval=has_interval) for env in envs]
 
     _run(check, name)
 
 
-def _run(check: Callable[[], None], name: str) -> None:
+def _run(check: Callable[[], bool], name: str) -> None:
+    """`check` returns whether it has found noise."""
     try:
         with process_state.borrowed(), torch.no_grad(), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # they would be about the copy
-            check()
+            has_noise = check()
     except PolicyError:
         raise
     except Exception as error:  # noqa: BLE001 - a wrapper may hold anything, such as a socket
@@ -118,6 +121,9 @@ def _run(check: Callable[[], None], name: str) -> None:
             "make sure that no wrapper or transform changes observations or actions, as the export leaves them out",
             stacklevel=2,
         )
+    else:
+        if has_noise:
+            warnings.warn(f"{name}: the training's environment adds random noise, which the export leaves out", stacklevel=2)
 
 
 def _layers(env: Any, visited: set[int] | None = None) -> Iterator[Any]:
@@ -151,14 +157,20 @@ def _copy_env(env: Any) -> Any:
     return copy.deepcopy(env, memo)
 
 
-def _compare(env: Any, play: Play, selection: Selection, name: str, statistics: Any, *, is_flat: bool, has_interval: bool) -> None:
-    """Take random allowed actions. An agent is recognised by its observation, since wrappers may reorder or omit agents."""
+def _compare(env: Any, play: Play, selection: Selection, name: str, statistics: Any, *, is_flat: bool, has_interval: bool) -> bool:
+    """Take random allowed actions; return whether the environment adds noise, which only serves the training.
+
+    An agent is recognised by its observation, since wrappers may reorder or omit agents.
+    """
     seen, seen_masks = next(play)
     batches = _batches(env)
     received = [_record_levels(batch) for batch in batches]
     random = np.random.default_rng(0)
     learned = selection.mask_indices
     repeats = []
+    observed: list[np.ndarray] = []  # pairs of the market's observations and the policy's
+    acted: list[np.ndarray] = []  # pairs of the policy's levels and the market's
+    gap, has_other_levels = 0.0, False
 
     def refusal(rule: str, got: str, way_out: str = "") -> PolicyError:
         transforms = [part for layer in _layers(env) if isinstance(layer, torch.nn.Module) for part in layer.modules()]
@@ -167,10 +179,10 @@ def _compare(env: Any, play: Play, selection: Selection, name: str, statistics: 
         return PolicyError(
             f"{name}: the training's environment must not {rule}, as a node runs the network alone, got {got} from {names}; "
             f"train without the wrapper or transform that does this, or {way_out or 'export a torch module that includes it'}. "
-            f"If it only serves the training, as noise does, {keep}"
+            f"If it only serves the training, {keep}"
         )
 
-    for _ in range(_STEPS):
+    while len(repeats) < (_STEPS_IN_DOUBT if gap > _TOLERANCE or has_other_levels else _STEPS):
         raw = np.concatenate([np.concatenate(batch.observations) for batch in batches])
         masks = np.concatenate([np.concatenate(batch.masks) for batch in batches])
         expected = raw[:, selection.entry_indices]
@@ -178,9 +190,9 @@ def _compare(env: Any, play: Play, selection: Selection, name: str, statistics: 
         distances = torch.cdist(torch.tensor(seen).float(), torch.tensor(expected).float(), p=np.inf).numpy()
         nearest = distances.argmin(axis=1)
         is_present = seen.any(axis=1)  # wrappers fill the rows of absent agents with zeros
-        gap = distances.min(axis=1)[is_present].max(initial=0.0)
-        if not gap <= _TOLERANCE:
-            raise refusal("transform observations", f"entries that differ from the market's by {gap:.2g}")
+        gap = max(gap, np.nan_to_num(distances.min(axis=1)[is_present], nan=np.inf).max(initial=0.0))
+        pair = np.stack([expected[nearest], seen])[:, is_present]
+        observed.append(statistics.unnormalize_obs(pair) if statistics else pair)
         agents, rows = np.nonzero(distances <= _TOLERANCE)
         is_offline = ~is_online(raw)[rows]
         allowed = masks[:, learned] != 0
@@ -195,15 +207,41 @@ def _compare(env: Any, play: Play, selection: Selection, name: str, statistics: 
         actions = np.stack([head.argmax(axis=1) for head in heads], axis=1)
         seen, seen_masks = play.send(np.ravel_multi_index(tuple(actions.T), selection.sizes) if is_flat else actions)
         levels = np.concatenate([steps[0] for steps in received])
-        is_same = (levels[rows] == selection.levels(actions[agents], masks[rows])).all(axis=1)
+        chosen = selection.levels(actions[agents], masks[rows]) if len(agents) else levels[rows]
+        is_same = (levels[rows] == chosen).all(axis=1)
         has_other_mask = (allowed[rows] != allowed[nearest[agents]]).any(axis=1)
-        if not np.isin(agents, agents[is_same | has_other_mask | is_offline]).all():
-            raise refusal("transform actions", "other levels in the market than the policy chose")
+        is_altered = ~np.isin(agents, agents[is_same | has_other_mask | is_offline])
+        has_other_levels |= bool(is_altered.any())
+        acted.append(np.stack([chosen, levels[rows]])[:, is_same | is_altered])
         repeats.append(min(map(len, received)))
         for steps in received:
             steps.clear()
+    if gap > _TOLERANCE and not _is_noise(*np.concatenate(observed, axis=1)):
+        raise refusal("transform observations", f"entries that differ from the market's by {gap:.2g}")
+    if has_other_levels and not _is_exploration(*np.concatenate(acted, axis=1)):
+        raise refusal("transform actions", "other levels in the market than the policy chose")
     if np.median(repeats) > 1 and not has_interval:
         raise refusal("skip decisions", f"{max(repeats)} steps for each action", "pass the policy's own decision_interval_s")
+    return bool(gap > _TOLERANCE or has_other_levels)
+
+
+def _is_noise(raw: np.ndarray, seen: np.ndarray) -> bool:
+    """Return whether the differences are small, shift no entry, and vary even where the market's entry does not."""
+    error = seen - raw
+    spread = error.std(axis=0)
+    is_random = (spread[raw.std(axis=0) <= _TOLERANCE] > _TOLERANCE).any()
+    return bool(
+        is_random and (np.abs(error.mean(axis=0)) <= spread + _TOLERANCE).all() and np.sqrt(np.mean(error**2)) <= _MAX_NOISE
+    )
+
+
+def _is_exploration(chosen: np.ndarray, received: np.ndarray) -> bool:
+    """Return whether each level often arrives as chosen, and is otherwise replaced by various others."""
+    is_kept = chosen == received
+    heads = np.broadcast_to(np.arange(chosen.shape[1]), chosen.shape)
+    replacements = {*zip(heads[~is_kept].tolist(), received[~is_kept].tolist(), strict=True)}
+    kept = [is_kept[chosen[:, head] == level, head] for head in heads[0] for level in np.unique(chosen[:, head])]
+    return len(replacements) > 2 and all(one.mean() > 0.25 for one in kept if len(one) >= 8)
 
 
 def _record_levels(batch: Any) -> list[np.ndarray]:

@@ -48,12 +48,30 @@ class Twice(gymnasium.Wrapper):
         return self.env.step(action)
 
 
+class Noise(gymnasium.ObservationWrapper):
+    def observation(self, observation):
+        return (observation + self.np_random.normal(0.0, 0.02, observation.shape)).clip(0.0, 1.0).astype(np.float32)
+
+
+class Exploration(gymnasium.ActionWrapper):
+    def action(self, action):
+        return self.np_random.integers(self.action_space.nvec) if self.np_random.random() < 0.25 else action
+
+
+@pytest.mark.parametrize("wrapper", [Noise, Exploration])
+def test_noise_that_only_serves_the_training_gets_a_warning(wrapper):
+    with pytest.warns(UserWarning, match="adds random noise"):
+        check_environment(PPO("MlpPolicy", wrapper(provider()), seed=0), EVERYTHING, "mine", has_interval=False)
+
+
 @pytest.mark.parametrize(
     ("algorithm", "make", "cause"),
     [
         (PPO, lambda: VecNormalize(Roots(markets())), "transform observations.*Roots"),
         (PPO, lambda: gymnasium.wrappers.TransformObservation(provider(), np.square, None), "transform observations"),
         (PPO, lambda: gymnasium.wrappers.TransformAction(provider(), np.zeros_like, None), "transform actions"),
+        (PPO, lambda: gymnasium.wrappers.TransformObservation(Noise(provider()), lambda seen: 0.9 * seen, None), "observations"),
+        (PPO, lambda: gymnasium.wrappers.TransformAction(provider(), lambda levels: levels.clip(1), None), "transform actions"),
         (PPO, lambda: Twice(provider()), "skip decisions"),
         (MaskablePPO, lambda: ActionMasker(provider(), lambda _: np.arange(20) % 5 == 0), "narrow the action mask"),
     ],
