@@ -1,8 +1,10 @@
 """Policies without a network: constant levels, hand-written rules and random actions."""
 
 import warnings
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import ClassVar
 
 import numpy as np
 
@@ -85,6 +87,7 @@ class RulePolicy(ConstantPolicy):
     """Applies a hand-written rule; a masked level becomes 0."""
 
     decisions = 0  # in all episodes
+    decisions_by_name: ClassVar[Counter[str]] = Counter()  # of all objects in this process
 
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
         """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
@@ -101,6 +104,7 @@ class RulePolicy(ConstantPolicy):
         levels = self.rule(observation, self.state)
         self.state += self._control_s
         self.decisions += 1
+        self.decisions_by_name[self.name] += 1
         return levels
 
 

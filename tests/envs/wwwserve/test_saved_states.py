@@ -377,12 +377,15 @@ def test_a_policy_installed_in_a_shallow_copy_stays_out_of_the_original():
     assert not batch.world.node["paper_rules"].any()
 
 
-def test_another_policy_with_the_levels_of_always_on_gets_no_hold():
+@pytest.mark.parametrize("name", ["always_on", "lookalike"])
+def test_a_second_always_on_keeps_the_hold_but_no_other_policy_with_its_levels(name):
     batch, policy = batch_of(TARGET, 0), wwwserve.load("always_on")
     policy.install(batch)
     assert all(held_after(batch, policy, 1))
     batch.reset(1)
-    assert not any(held_after(batch, wwwserve.load("always_on"), 1))
+    second = wwwserve.load("always_on")
+    second.policy.name = name
+    assert set(held_after(batch, second, 1)) == {name == "always_on"}
 
 
 def test_a_hold_of_the_caller_lasts_whoever_plays():
