@@ -20,8 +20,8 @@ def is_always_on(policy: Policy) -> bool:
 class AlwaysOnCheck:
     """A provider plays `always_on` if its installed policy has decided since the last step, and the step has that policy's levels.
 
-    An `always_on` that is installed nowhere in the batch may decide in its place. If the installed one has never decided, another may play for it, such as in another process. Then the levels count with
-    which a provider begins an episode or comes online.
+    An `always_on` that is installed nowhere in the batch may decide in its place. If the installed one has never decided, its
+    player may be in another process. Then the levels count with which a provider begins an episode or comes online.
     """
 
     def __init__(self, policies: Sequence[Policy] = ()) -> None:
