@@ -13,6 +13,7 @@ import torch
 from gymnasium import ActionWrapper, ObservationWrapper
 from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
 from stable_baselines3.common.base_class import BaseAlgorithm
+from stable_baselines3.common.policies import BasePolicy
 from stable_baselines3.common.vec_env import SubprocVecEnv, VecEnv, VecEnvWrapper, unwrap_vec_normalize
 
 from wwwserve.agents.policies.export_libraries import is_experiment
@@ -144,7 +145,7 @@ def _batches(env: Any) -> list[BatchedMarket]:
 
 
 def _copy_env(env: Any) -> Any:
-    """SB3's wrappers are copied by their attributes, as `deepcopy` fails on them. A copy writes no monitor file."""
+    """Copy SB3's wrappers by their attributes, as `deepcopy` fails on them. A copy shares models, and writes no monitor file."""
     if not _batches(env):  # a copy would share the pipes to its workers
         raise LookupError("it holds no market in this process")
     layers = list(_layers(env))
@@ -152,6 +153,8 @@ def _copy_env(env: Any) -> Any:
     memo: dict[int, Any] = {id(wrapper): object.__new__(type(wrapper)) for wrapper in wrappers}
     memo |= {id(writer): None for layer in layers if (writer := getattr(layer, "__dict__", {}).get("results_writer"))}
     memo |= {id(members): members for wrapper in wrappers if (members := vars(wrapper).get("class_attributes"))}
+    held = (value for layer in layers for value in getattr(layer, "__dict__", {}).values())
+    memo |= {id(value): value for value in held if isinstance(value, BasePolicy | BaseAlgorithm)}
     for wrapper in wrappers:
         vars(memo[id(wrapper)]).update(copy.deepcopy(vars(wrapper), memo))
     return copy.deepcopy(env, memo)
@@ -167,7 +170,7 @@ def _compare(env: Any, play: Play, selection: Selection, name: str, statistics: 
     received = [_record_levels(batch) for batch in batches]
     random = np.random.default_rng(0)
     learned = selection.mask_indices
-    repeats = []
+    repeats: list[int] = []
     observed: list[np.ndarray] = []  # pairs of the market's observations and the policy's
     acted: list[np.ndarray] = []  # pairs of the policy's levels and the market's
     gap, has_other_levels = 0.0, False
