@@ -107,7 +107,7 @@ sys.exit(record_episode.main(["env=tiny", "policies=[]", "out=episode.json"]) or
 def test_what_is_imported_is_asked_for_and_nothing_else() -> None:
     used = imported(*(set(FOLDERS) - {"node"}))
     used -= {"vllm"}  # live_bridge/engine/paced runs in its environment
-    assert used - ranges(WHOLE, "live", "otel", "sweep", "torchrl").keys() - {"llvmlite"} == set(), "llvmlite is numba's own"
+    assert used - ranges(WHOLE, "live", "otel", "sweep", "torchrl", "ray").keys() <= {"llvmlite"}, "llvmlite is numba's own"
     assert ranges(WHOLE, "live", "otel", "sweep", "tensorboard").keys() - used == BY_NAME
     assert (
         ranges(NODE, *NODE["optional-dependencies"]).keys() - imported("live_bridge", "wwwserve/conf", "agents/policies") <= BY_NAME
