@@ -11,10 +11,17 @@ from benchmarks.scale.market import Market
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectionBroken
 
+TIME_SCALE = 4
+
+
+def has_doubted_its_address(status: dict) -> bool:
+    """Or a minute has passed. Gossip follows the wall clock, whatever the market's does."""
+    return "advertise" in str(status["faults"]) or status["now_s"] > 60 * TIME_SCALE
+
 
 async def mistakes(world: World, folder: Path) -> dict[str, str]:
     async with HttpClient() as client:
-        market = Market(world, 3, simulate(6, folder / "episode.json"), 4, folder, client)
+        market = Market(world, 3, simulate(6, folder / "episode.json"), TIME_SCALE, folder, client)
         first, second, ahead, hidden, founder, torn = market.nodes
         await market.start_ledger()
         await market.start([first])
@@ -25,7 +32,7 @@ async def mistakes(world: World, folder: Path) -> dict[str, str]:
         market.launch(founder, "join=[]", "ledger.url=null")
         await market.until(f"{founder.url}/ready", node=founder)
         market.launch(torn, f"--join={founder.address}")
-        await market.until(f"{hidden.url}/status", lambda status: status["now_s"] > 60, hidden)
+        await market.until(f"{hidden.url}/status", has_doubted_its_address, hidden)
         assert torn.process.wait(60) == 2
         await market.until(f"{ahead.url}/status", lambda status: "peers" in status["faults"], ahead)
         ahead.process.terminate()
