@@ -294,14 +294,14 @@ async def test_an_engine_that_fails_before_its_first_byte_is_asked_once_more_and
                 assert engine.asked[-1].body == engine.asked[-2].body
         engine.script = status(500)
         assert (await nodes.ask())[:2] == (500, TOLD)
-        before = len(engine.asked)
+        before = engine.executions  # a canary follows the 500
         engine.script = broken_off(2)
         _, answer, _ = await nodes.ask(stream=True)
         assert error_of(answer)["tokens_delivered"] == 2
         engine.script = broken_off(2, within=b'data: {"choi')
         _, answer, _ = await nodes.ask(stream=True)
         assert error_of(answer)["tokens_delivered"] == 2  # a part of an event never comes
-        assert len(engine.asked) - before == 2
+        assert engine.executions - before == 2
         assert await nodes.metric('wwwserve_retries_total{after="local"}') == 2 * len(FIRST_FAILS) + 1
 
 
