@@ -89,4 +89,8 @@ def booted(folder):
             yield guest
         finally:
             output("kill", nspawn)
-            outer.wait()  # after Ctrl-C, Popen would not wait
+            try:
+                outer.wait(30)  # after Ctrl-C, Popen would not wait
+            except subprocess.TimeoutExpired:  # a guest's shutdown can hang after a cluster has run in it
+                output("kill", "-KILL", nspawn)
+                outer.wait()
