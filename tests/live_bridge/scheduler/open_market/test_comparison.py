@@ -45,8 +45,8 @@ def test_nodes_match_the_simulator_in_the_first_minutes(game, seed, steps, cover
 )
 def test_nodes_match_the_simulator(seed, game):
     """Two other tests here play the games of the first two seeds."""
-    counts = compare(game, seed, STEPS)
-    assert counts["bills"] > 50
+    counts = compare(game, seed, 2 * STEPS if seed == 9 else STEPS)  # its buyers buy little
+    assert counts["bills"] > 100
     assert counts["learned reserves"] == (0 if game == "no target" else 4)
 
 
