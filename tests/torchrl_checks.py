@@ -164,10 +164,15 @@ class Task(unittest.TestCase):
         assert len({task.name for task in tasks}) == len(tasks)
         assert [pickle.loads(pickle.dumps(task)).name for task in tasks] == [task.name for task in tasks]
 
-    def test_ignored_assignments_warn(self):
-        for target in MarketTask(), MarketTorchEnv():
-            with self.assertWarnsRegex(UserWarning, "heads is an argument"):
-                target.heads = ["price"]
+    def test_assignments_get_at_most_a_warning_and_can_be_deleted(self):
+        task, env = MarketTask(), MarketTorchEnv()
+        with self.assertWarnsRegex(UserWarning, "render_mode is fixed"):
+            env.render_mode = "ansi"
+        for target, name in (task, "name"), (task, "heads"), (env, "heads"), (env, "current_seed"):
+            setattr(target, name, "own")
+            assert getattr(target, name) == "own"
+            delattr(target, name)
+        assert task.name == "market" and env.current_seed is None
 
     def test_rewards_are_scaled(self) -> None:
         envs = [experiment_of(MarketTask(reward_scale=scale), MappoConfig).env_func() for scale in (1, 0.5)]

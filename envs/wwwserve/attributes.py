@@ -1,24 +1,20 @@
-"""Guards against assignments that an environment would ignore."""
+"""Attributes of environments that only the constructor sets, or that are computed."""
 
-import inspect
 import warnings
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
 
 Class = TypeVar("Class", bound=type)
-SELECTION_ARGUMENTS = ("heads", "fixed_levels", "entries")
-MARKET_ARGUMENTS = (
-    *("scenario", "decision_interval_s", "actions", "mask", "invalid_action", "fixed_tables", "providers", "reward"),
-    *("overrides", "front_door", *SELECTION_ARGUMENTS),
-)
-"""Arguments of `parallel_env` that no environment keeps as attributes."""
+Value = TypeVar("Value")
 
 
 class _Fixed:
-    """An attribute that only the constructor sets. A subclass may give it a meaning of its own, so it is not checked there."""
+    """A plain attribute, except that it reports a change."""
 
-    def __init__(self, owner: type, name: str, way_out: str, *, is_stored: bool) -> None:
-        self._owner, self._name, self._way_out, self._is_stored = owner, name, way_out, is_stored
+    def __init__(self, owner: type[Any], name: str, error: str | None) -> None:
+        self._owner = owner
+        self._name = name
+        self._error = error
 
     def __get__(self, instance: Any, owner: type | None = None) -> Any:
         if instance is None:
@@ -26,35 +22,46 @@ class _Fixed:
         try:
             return instance.__dict__[self._name]
         except KeyError:
-            raise AttributeError(f"{type(instance).__name__!r} object has no attribute {self._name!r}") from None
+            return getattr(super(self._owner, instance), self._name)
 
     def __set__(self, instance: Any, value: Any) -> None:
-        if type(instance) is self._owner:
-            place = f"{self._owner.__name__}: {self._name}"
-            if not self._is_stored:  # a program may keep a value of its own under this name
-                warnings.warn(f"{place} is an argument, so assigning it has no effect; {self._way_out}", stacklevel=2)
-            elif vars(instance).get(self._name, value) != value:
-                raise AttributeError(f"{place} cannot be assigned, got {value!r}; {self._way_out}")
+        has_only_class_default = self._name not in vars(instance) and hasattr(super(self._owner, instance), self._name)
+        is_checked = self._error or type(instance) is self._owner  # a subclass may give the attribute a meaning of its own
+        if is_checked and not has_only_class_default and getattr(instance, self._name, value) != value:
+            if self._error:
+                raise AttributeError(self._error.format(name=self._name))
+            warnings.warn(
+                f"{self._name} is fixed when an environment is made, so assigning it may have no effect; "
+                "make a new environment with this setting",
+                stacklevel=2,
+            )
         vars(instance)[self._name] = value
 
+    def __delete__(self, instance: Any) -> None:
+        if self._name not in vars(instance):
+            raise AttributeError(self._name)
+        del vars(instance)[self._name]
 
-def fixed(
-    *attributes: str, arguments: Iterable[str] = (), way_out: str = "make a new environment with this setting"
-) -> Callable[[Class], Class]:
-    """Make a class refuse changes of `attributes`, and warn of assignments to `arguments`, which its constructor does not store."""
+
+def fixed(*names: str, error: str | None = None) -> Callable[[Class], Class]:
+    """Make a class warn when one of these attributes changes.
+
+    error   refuse the change instead, with an AttributeError of this message, in which `{name}` is the attribute
+    """
 
     def decorate(owner: Class) -> Class:
-        for name in (*attributes, *arguments):
-            setattr(owner, name, _Fixed(owner, name, way_out, is_stored=name in attributes))
+        for name in names:
+            setattr(owner, name, _Fixed(owner, name, error))
         return owner
 
     return decorate
 
 
-def callers(method: str) -> Iterator[Any]:
-    """Yield the objects whose `method` is on the call stack, for libraries that give an environment no reference to its owner."""
-    frame = inspect.currentframe()
-    while frame is not None:
-        if frame.f_code.co_name == method:
-            yield frame.f_locals.get("self")
-        frame = frame.f_back
+class Computed(Generic[Value]):
+    """A property that an assignment replaces, so that a program may keep a value of its own under its name."""
+
+    def __init__(self, compute: Callable[[Any], Value]) -> None:
+        self._compute = compute
+
+    def __get__(self, instance: Any, owner: type | None = None) -> Value:
+        return self if instance is None else self._compute(instance)  # type: ignore[return-value]  # as a property does

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, saved_state
-from wwwserve.envs.attributes import fixed
+from wwwserve.envs.attributes import Computed, fixed
 from wwwserve.envs.saved_state import State, upgrade_state
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.sim import tables
@@ -46,8 +46,6 @@ from wwwserve.reward_parts import RewardParts
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
 PART_NAMES = ("attained", "missed", "wealth", "energy")
-_READ_ONLY = frozenset(("scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"))
-"""Attributes of a batch from which its tables were built."""
 _SUPERVISOR = "wwwserve.agents.policies.supervisor:Supervisor"
 """Loaded only to restore a state that has one into a batch that has none: envs/ needs no policies otherwise."""
 _ALWAYS_ON_CHECK = "wwwserve.agents.policies.always_on:AlwaysOnCheck"
@@ -60,7 +58,11 @@ _SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
 
 
-@fixed(arguments=("seed", "profiles", "record", "threads", "compiled", "first_network"), way_out="pass it to a new BatchedMarket")
+@fixed(
+    *("scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"),  # these shape its tables
+    error="Batch: {name} cannot be changed; make a new BatchedMarket, and to continue the episodes in it, "
+    "call new.restore(old.save())",
+)
 class BatchedMarket:
     """A batch of independent networks of one scenario.
 
@@ -171,14 +173,6 @@ class BatchedMarket:
         self._shares = list(pairwise(bounds))
         self.reset(seed)
 
-    def __setattr__(self, name: str, value: Any) -> None:
-        if name in _READ_ONLY and getattr(self, name, value) != value:
-            raise AttributeError(
-                f"Batch: {name} cannot be changed; make a new BatchedMarket, and to continue the episodes in it, "
-                "call new.restore(old.save())"
-            )
-        super().__setattr__(name, value)
-
     @property
     def world(self) -> World:
         """The tables in the form that they keep: arrays, unless plain rules were asked for. `records` is their present form."""
@@ -189,10 +183,8 @@ class BatchedMarket:
     def dispatch(self) -> str:
         return str(self._made_of["dispatch"])
 
-    @property
-    def is_restored(self) -> NDArray[np.bool_]:
-        """Which networks continue a saved state, and have had no seed since."""
-        return self._is_restored.copy()
+    is_restored: Computed[NDArray[np.bool_]] = Computed(lambda self: self._is_restored.copy())
+    """Which networks continue a saved state, and have had no seed since."""
 
     @property
     def supervisor(self) -> Any:
@@ -202,6 +194,10 @@ class BatchedMarket:
     @supervisor.setter
     def supervisor(self, supervisor: Any) -> None:
         self._supervisor = self._own_supervisor = supervisor
+
+    @supervisor.deleter
+    def supervisor(self) -> None:
+        del self._supervisor
 
     def _timing(self) -> AbstractContextManager[None]:
         """Count work on plain tables towards compiling."""

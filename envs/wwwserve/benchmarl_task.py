@@ -4,7 +4,7 @@ import hashlib
 import inspect
 import math
 import pickle
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ from torchrl.envs import EnvBase, RewardScaling, Transform
 
 from wwwserve import MARKETS
 from wwwserve.conf import YAML
-from wwwserve.envs.attributes import MARKET_ARGUMENTS, callers, fixed
+from wwwserve.envs.attributes import Computed
 from wwwserve.envs.env import MarketView
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.torchrl_env import GROUP, MarketTorchEnv
@@ -65,10 +65,6 @@ class _SeparateEpisodes(Callback):  # type: ignore[misc]  # BenchMARL has an env
         self.experiment.test_env.skip_networks(first_network + _NETWORKS_PER_FRAME // 2, self._training_env.current_seed)
 
 
-@fixed(
-    arguments=("market", "max_cycles", "render_mode", "reward_scale", *MARKET_ARGUMENTS),
-    way_out="pass it to a new MarketTask",
-)
 class MarketTask(TaskClass):  # type: ignore[misc]  # BenchMARL has an environment of its own
     """A task for BenchMARL's `Experiment`, on a `MarketTorchEnv`. All providers form the group `providers`.
 
@@ -102,20 +98,15 @@ class MarketTask(TaskClass):  # type: ignore[misc]  # BenchMARL has an environme
         super().__init__("market", {"scenario": scenario, "reward_scale": reward_scale, **arguments})
         self.__dict__.pop("name", None)  # only an assigned one is stored
 
-    @property
-    def name(self) -> str:
+    def _default_name(self) -> str:
         """BenchMARL merges the results of tasks that have the same name."""
-        if "name" in vars(self):
-            return str(vars(self)["name"])
         given = {key: _describe(value) for key, value in self.config.items() if key not in _WITHOUT_EFFECT_ON_RESULTS}
         changed = {key: text for key, text in given.items() if text != _describe(_DEFAULTS.get(key))}
         if type(self) is not MarketTask:
             changed["class"] = type(self).__qualname__
         return f"market_{hashlib.sha256(_describe(changed).encode()).hexdigest()[:8]}" if changed else "market"
 
-    @name.setter
-    def name(self, name: str) -> None:
-        self.__dict__["name"] = name
+    name = Computed(_default_name)
 
     @staticmethod
     def env_name() -> str:
@@ -157,10 +148,19 @@ class MarketTask(TaskClass):  # type: ignore[misc]  # BenchMARL has an environme
         return None
 
     def action_spec(self, env: EnvBase) -> Composite:
-        for experiment in callers("_setup_task"):  # BenchMARL has no hook by which a task adds a callback
+        for experiment in _callers("_setup_task"):  # BenchMARL has no hook by which a task adds a callback
             if isinstance(experiment, Experiment) and experiment.task is self and hasattr(env, "skip_networks"):
                 _add_callback(experiment)
         return env.full_action_spec_unbatched
+
+
+def _callers(method: str) -> Iterator[Any]:
+    """Yield the objects whose `method` is on the call stack."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_code.co_name == method:
+            yield frame.f_locals.get("self")
+        frame = frame.f_back
 
 
 def _add_callback(experiment: Experiment) -> None:

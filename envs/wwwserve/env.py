@@ -308,7 +308,7 @@ from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 from wwwserve.conf.files import scenario_for
 from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
 from wwwserve.envs import config_files, saved_state
-from wwwserve.envs.attributes import MARKET_ARGUMENTS, fixed
+from wwwserve.envs.attributes import fixed
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
@@ -324,8 +324,6 @@ Thing = TypeVar("Thing")
 ByAgent = dict[str, Thing]
 __all__ = ["MarketAECEnv", "MarketParallelEnv", "env", "parallel_env", "raw_env"]
 CHOICES = {"actions": ("levels", "flat"), "mask": ("observation", "info"), "invalid_action": ("noop", "raise")}
-_NOT_STORED = ("market", *MARKET_ARGUMENTS)
-_SETTINGS = frozenset(("max_cycles", "render_mode", *_NOT_STORED))
 
 
 def _as_overrides(scenario: Scenario, providers: int | None, reward: Any) -> dict[str, Any]:
@@ -675,7 +673,7 @@ class MarketView:
         return f"action must be {self._heads} integers ({heads}), each in [0, {LEVELS}){price}, got {action!r}"
 
 
-@fixed("render_mode", arguments=_NOT_STORED)
+@fixed("render_mode")
 class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore[misc]  # PettingZoo ships no types
     """The parallel API: all providers act at once. docs/environment.md lists the arguments."""
 
@@ -722,7 +720,7 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
         return f"actions must hold agents of env.agents only; {', '.join(unknown)} unknown; they are {', '.join(self.agents)}"
 
 
-@fixed("render_mode", arguments=_NOT_STORED)
+@fixed("render_mode")
 class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # likewise
     """The AEC API: providers act in turn; the market advances after the last one. docs/environment.md lists the arguments."""
 
@@ -827,14 +825,25 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
             self._was_dead_step(None)
 
 
+@fixed("render_mode")
 class _OrderEnforcingWrapper(OrderEnforcingWrapper):  # type: ignore[misc]  # likewise
     """PettingZoo's order check, for which `restore` begins an episode as `reset` does."""
 
-    def __setattr__(self, name: str, value: Any) -> None:
-        if name in _SETTINGS:
-            setattr(self.env, name, value)
-        else:
-            super().__setattr__(name, value)
+    @property
+    def max_cycles(self) -> float:
+        """An assigned value applies to the environment, until it is deleted."""
+        cycles: float = self.env.max_cycles
+        return cycles
+
+    @max_cycles.setter
+    def max_cycles(self, cycles: float | None) -> None:
+        self.__dict__.setdefault("_former_max_cycles", self.env.max_cycles)
+        self.env.max_cycles = math.inf if cycles is None else cycles
+
+    @max_cycles.deleter
+    def max_cycles(self) -> None:
+        self.env.max_cycles = self._former_max_cycles
+        del self._former_max_cycles
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
         self.env.restore(state)

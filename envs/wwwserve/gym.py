@@ -9,7 +9,7 @@ from gymnasium.vector.utils import batch_space
 from numpy.typing import NDArray
 
 from wwwserve.conf.unused import warn_of_unknown_options
-from wwwserve.envs.attributes import SELECTION_ARGUMENTS, fixed
+from wwwserve.envs.attributes import fixed
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import markets_of
@@ -21,7 +21,7 @@ from wwwserve.market.action import head_sizes
 INVALID_ACTION = ("noop", "raise")
 
 
-@fixed("render_mode", arguments=SELECTION_ARGUMENTS)
+@fixed("render_mode")
 class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[Any]]):
     """Sub-environment i is provider i % providers of network i // providers.
 

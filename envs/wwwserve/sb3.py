@@ -13,7 +13,7 @@ from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.conf.unused import warn_of_unknown_options
-from wwwserve.envs.attributes import SELECTION_ARGUMENTS, fixed
+from wwwserve.envs.attributes import fixed
 from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.envs.render import Renderer
@@ -24,7 +24,7 @@ from wwwserve.market.action import head_sizes
 METHODS = ("action_masks", "render")
 
 
-@fixed("render_mode", arguments=SELECTION_ARGUMENTS)
+@fixed("render_mode")
 class MarketVecEnv(VecEnv):
     """Slot i is provider i % providers of network i // providers; `PPO("MlpPolicy", MarketVecEnv(batch))` learns in it.
 

@@ -3,6 +3,7 @@
 import math
 import os
 import secrets
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 from weakref import WeakSet
@@ -15,7 +16,7 @@ from torchrl.envs import EnvBase
 
 from wwwserve import MARKETS
 from wwwserve.envs import config_files
-from wwwserve.envs.attributes import MARKET_ARGUMENTS, fixed
+from wwwserve.envs.attributes import Computed, fixed
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.env import MarketView
 from wwwserve.envs.render import Renderer
@@ -37,7 +38,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_diverge_after_fork)
 
 
-@fixed("render_mode", "selection", arguments=("market", "networks", "seed", *MARKET_ARGUMENTS))
+@fixed("render_mode", "selection")
 class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environment of its own
     """Markets as one TorchRL environment of batch size (networks,). They play the episodes of a `BatchedMarket`.
 
@@ -100,9 +101,7 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         if seed == self._next_seed:
             self._awaits_seed[:] = True
 
-    @property
-    def current_seed(self) -> int | None:
-        return self._next_seed
+    current_seed: Computed[int | None] = Computed(attrgetter("_next_seed"))
 
     def _make_specs(self) -> None:
         networks, providers, entries = self.batch.observations.shape

@@ -84,11 +84,11 @@ def test_new_others_play_from_the_next_episode_on():
     assert rewards(swapped) == rewards(new) != rewards(old)
 
 
-def test_others_that_cannot_apply_are_reported():
-    env = gymnasium.make("wwwserve/provider-v0", scenario="tiny", others="random")
-    with pytest.raises(ValueError, match="controls all providers"):
-        env.unwrapped.others = "central"
-    env.others = "paper"
-    with pytest.warns(UserWarning, match="others is set on the wrapper"):
-        env.reset()
-    assert env.unwrapped.others == "random"
+@pytest.mark.parametrize("others", ["central", "./not_yet_exported", None])
+def test_others_that_cannot_play_get_a_warning_and_fail_only_at_the_next_seed(others):
+    env = gymnasium.make("wwwserve/provider-v0", scenario="tiny", others="random").unwrapped
+    with pytest.warns(UserWarning, match="former others play"):
+        env.others = others
+    env.reset()
+    with pytest.raises((ValueError, TypeError)):
+        env.reset(seed=0)

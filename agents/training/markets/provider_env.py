@@ -10,13 +10,11 @@ from numpy.typing import NDArray
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.agents.policies.registry import HINDSIGHT, PolicyError
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs.attributes import MARKET_ARGUMENTS, callers, fixed
+from wwwserve.envs.attributes import fixed
 from wwwserve.envs.env import MarketParallelEnv
 
-_HOW_TO_SWAP = "assign env.unwrapped.others, or call env_method('set_wrapper_attr', 'others', policy) instead of SB3's set_attr"
 
-
-@fixed("provider", "render_mode", arguments=("max_cycles", *MARKET_ARGUMENTS))
+@fixed("provider", "render_mode")
 class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     """Made by `gymnasium.make("wwwserve/provider-v1", others="ppo_general")`, after `import wwwserve`.
 
@@ -53,15 +51,28 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     @property
     def others(self) -> PolicyLike:
+        if "others" not in vars(self):
+            raise AttributeError("others")
         others: PolicyLike = vars(self)["others"]
         return others
 
     @others.setter
     def others(self, others: PolicyLike) -> None:
-        if hasattr(self, "_rivals"):  # a subclass may assign it before there is a market
-            self._checked(others, 0).warn_of_other_market(self.market.batch)
-            self._has_new_others = True
         vars(self)["others"] = others
+        if not hasattr(self, "_rivals"):  # a subclass may assign it before there is a market
+            return
+        self._has_new_others = False
+        try:
+            self._checked(others, 0).warn_of_other_market(self.market.batch)
+        except Exception as error:  # noqa: BLE001 - loading may run a user's code, and the policy may be there by the next seed
+            warnings.warn(f"wwwserve/provider: the former others play until a reset with a seed: {error}", stacklevel=2)
+        else:
+            self._has_new_others = True
+
+    @others.deleter
+    def others(self) -> None:
+        vars(self).pop("others", None)
+        self._has_new_others = False
 
     def _checked(self, others: PolicyLike, seed: int) -> LoadedPolicy:
         found = load(others, seed=seed)
@@ -69,21 +80,6 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         if found.name == HINDSIGHT or (found.dispatch != "market" and not is_own_front_door):
             raise PolicyError(f"wwwserve/provider: others={found.name} controls all providers, and none is left to learn")
         return found
-
-    def _warn_of_assignments_to_wrappers(self) -> None:
-        """A wrapper of Gymnasium keeps an assigned value to itself, and SB3's `set_attr` assigns to the outermost one."""
-        in_force = {"others": self.others, "provider": self.provider, "max_cycles": self.market.max_cycles}
-        for wrapper in callers("reset"):
-            if not isinstance(wrapper, gymnasium.Wrapper) or wrapper.unwrapped is not self:
-                continue
-            for name, value in in_force.items():
-                given = vars(wrapper).get(name, value)
-                if given is not value and not (isinstance(given, str | int) and given == value):
-                    way_out = _HOW_TO_SWAP if name == "others" else "make a new environment with this setting"
-                    warnings.warn(
-                        f"wwwserve/provider: {name} is set on the wrapper {type(wrapper).__name__}, which has no effect; {way_out}",
-                        stacklevel=3,
-                    )
 
     def _load(self, seed: int) -> LoadedPolicy:
         found = self._checked(self.others, seed)
@@ -97,7 +93,6 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     ) -> tuple[NDArray[np.float32], dict[str, Any]]:
         """Start the first episode of a seed; without one, the next episode of the current or of a random one."""
         super().reset(seed=seed)
-        self._warn_of_assignments_to_wrappers()
         if seed is not None:
             self._rivals = self._load(seed)  # whose draws begin anew, too
         elif self._has_new_others:
