@@ -31,6 +31,7 @@ from live_bridge.peers.messenger import MESSAGE, Messenger
 from live_bridge.peers.mismatches import shared_settings
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import Reply, SignedRequest
+from wwwserve.market.membership import ALIVE
 
 FORMER_PREFIX = "/market/v1/"
 """Of the protocol before /peer/v1, which nodes of an earlier version ask by."""
@@ -53,6 +54,7 @@ class Router:
         api_keys: ApiKeys | None,
     ) -> None:
         self._node = node
+        self._models = models
         self._engines = engines
         self._api_keys = api_keys
         self._is_closed = node.settings.is_closed_to_peers
@@ -219,16 +221,26 @@ class Router:
         response.send(200, [], b"")
 
     async def _ready(self, address: str, request: Request, response: Response) -> None:
-        """Send 200 once the node accepts requests, and an engine answers or would start for one."""
+        """Send 200 once the node accepts requests, and can serve some."""
         node = self._node
         if node.status.draining:
             send_error(response, 503, "this node is shutting down", "draining")
-        elif not any(
-            engine.is_ready if engine.is_in_service else self._can_wait(engine.index) for engine in self._engines.monitors
-        ):
+        elif not self._can_serve():
             send_error(response, 503, self._why_not_ready(), "engine_down")
         else:
             response.send(200, JSON, orjson.dumps({"ready": True, "id": node.identity.id, "address": address}))
+
+    def _can_serve(self) -> bool:
+        """An engine serves or would start. Peers stand in for one that passes probes and fails requests."""
+        engines = self._engines.monitors
+        if any(engine.is_ready if engine.is_in_service else self._can_wait(engine.index) for engine in engines):
+            return True
+        node = self._node
+        peers = node.runner.view.peers_with_status(ALIVE)
+        offered = {model for peer in peers for model in node.directory.models_of(peer)}
+        if node.policy_runner.name == "local_only":
+            offered -= self._models.own.keys()
+        return bool(offered) and any(engine.is_in_service and (engine.alive or engine.is_draining) for engine in engines)
 
     def _why_not_ready(self) -> str:
         """The probes of a paused engine fail too, but their advice does not end the pause."""

@@ -73,8 +73,7 @@ async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, resp
 def record_error(job: InFlightRequest, engine: EngineMonitor | None, status: int, response: WholeResponse) -> None:
     """Classify an engine's error. A 404 is an outage only if the engine denies a model that it lists."""
     facts, body = job.facts, response[2]
-    if engine and not job.is_answered and is_drain_error(status, body):
-        engine.note_draining(job)
+    if engine and not job.is_answered and is_drain_error(status, body) and engine.note_draining(job):
         job.attempt.fail(Failure.UNREACHABLE, f"engine: {engine.root} is shutting down")
         return
     failure = failure_of(status)

@@ -6,7 +6,7 @@ import logging
 import math
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,6 +46,9 @@ MODELS_S = 3.0
 """Time limit (wall clock) for the list of models: users wait for it."""
 REACH_S = 1.0
 """Time limit (wall clock) for the question whether a proxy reaches its engine: a retry waits for it."""
+DOUBT_S = 60.0
+"""Wall-clock seconds for which a failed request can keep an engine unready. Only users can show that its canaries are wrong."""
+_MAX_CANARIES = 32
 
 
 class Execution:
@@ -131,7 +134,7 @@ class EngineMonitor:
         self.is_draining = False
         """Whether it refuses new requests because it is shutting down. It still passes probes, and finishes running requests."""
         self.fails_canary = False
-        """Whether it passes probes, but fails a trivial request of a kind that it has served before."""
+        """Whether it passes probes, but fails a trivial request of each kind that it has served."""
         self.was_asleep = False
         """By the engine's latest answer."""
         self.answered_s = -math.inf
@@ -169,9 +172,9 @@ class EngineMonitor:
         self._was_alive = True  # as last logged
         self._wake = asyncio.Event()
         self._woken_s = -math.inf  # by a failure, on the monotonic clock
-        self._served_kind = ("", "")  # path and model of the latest served request
-        self._served_canary: tuple[str, bytes] | None = None  # path and body of a trivial request of that kind
-        self._due_canary: tuple[str, bytes] | None = None  # each probe sends it, until the engine no longer fails it
+        self._canaries: dict[tuple[str, str, bool], bytes] = {}  # by path, model and `stream` of served requests; latest last
+        self._drain_canary = ("", b"")  # path and body; each probe sends it while the engine drains
+        self._doubted_until_s = -math.inf  # on the monotonic clock
         self.shared_poll = SharedProbe(lambda: self.poll())  # noqa: PLW0108 - `poll` may be replaced
         """As `poll`, for requests that have failed."""
         self.is_cut_off = SharedProbe(self._is_cut_off)
@@ -294,7 +297,11 @@ class EngineMonitor:
     @property
     def is_ready(self) -> bool:
         """Whether a balancer should send requests for it. Those that come nonetheless still try an engine that is alive."""
-        return self.alive and not self.fails_canary
+        return self.alive and not (self.fails_canary and self._is_doubted)
+
+    @property
+    def _is_doubted(self) -> bool:
+        return time.monotonic() < self._doubted_until_s
 
     @property
     def may_finish(self) -> bool:
@@ -341,45 +348,88 @@ class EngineMonitor:
         self.served.extend(served.split(facts.choices, job.samples))
         if attempt.is_served and facts.choices == 1:
             self.progress.learn(job)
-        if attempt.is_served and job.path in PATHS:
-            self.fails_canary = False
-            if not self.is_draining:  # one that drains still finishes requests
-                self._due_canary = None
-            if self._served_kind != (job.path, facts.model):
-                self._served_kind = job.path, facts.model
-                self._served_canary = self._canary_like(job)
+        if attempt.is_served:
+            self._end_doubt()
+            kind = job.path, self.aliases.get(facts.model, facts.model), facts.stream
+            self._canaries[kind] = self._canaries.pop(kind, None) or self._canary_like(job)
+            if len(self._canaries) > _MAX_CANARIES:
+                del self._canaries[next(iter(self._canaries))]
 
-    def _canary_like(self, job: InFlightRequest) -> tuple[str, bytes]:
-        body, name = short_canary(job), self.aliases.get(job.facts.model)
-        return job.path, with_fields(body, b'"model":' + json.dumps(name).encode()) if name else body
+    def _canary_like(self, job: InFlightRequest) -> bytes:
+        fields = [b'"stream":true'] if job.facts.stream else []
+        if name := self.aliases.get(job.facts.model):
+            fields.append(b'"model":' + json.dumps(name).encode())
+        return with_fields(short_canary(job), *fields)
 
-    def note_draining(self, job: InFlightRequest) -> None:
-        """Take the engine out of use, since it has refused a request with the error of a shutdown."""
-        canary = self._canary_like(job) if job.path in ROUTES else None
-        self._due_canary = canary if job.path in PATHS else self._served_canary or canary
-        self.is_draining = self._due_canary is not None
+    def _base_models(self, names: Iterable[str]) -> set[str]:
+        """Return the weights behind these names, without adapters. vLLM lists all names of a model with the same `root`."""
+        entries = {name: self.models[name] for name in names if name in self.models}
+        return {str(entry.get("root") or name) for name, entry in entries.items() if not entry.get("parent")}
+
+    @property
+    def _may_drain(self) -> bool:
+        """A server with several models is a gateway, which passes on the shutdown of a single backend."""
+        return len(self._base_models(self.models)) <= 1
+
+    def note_draining(self, job: InFlightRequest) -> bool:
+        """Take the engine out of use, since it has refused a request with the error of a shutdown. Return False for a gateway."""
+        if not self._may_drain:
+            return False
+        canaries = [(path, body) for (path, _, _), body in reversed(self._canaries.items()) if path in PATHS]
+        if job.path in PATHS or (job.path in ROUTES and not canaries):
+            canaries = [(job.path, self._canary_like(job))]
+        if canaries:
+            self.is_draining = True
+            self._drain_canary = canaries[0]
+        return True
 
     def doubt(self) -> None:
-        """Let the next probe find out whether the engine serves anybody: it has failed a request that nobody has served."""
-        self._due_canary = self._due_canary or self._served_canary
+        """Let the next probes find out whether the engine serves anybody: it has failed a request that nobody has served.
 
-    async def _send_due_canary(self, path: str, body: bytes) -> None:
-        """An engine that drains or is broken fails at once, so one that takes its time counts as serving."""
-        status, answer = 0, b""
-        if self.is_draining:  # behind a Service, only a new connection leads to another pod
+        A model that has had no request counts as working, since a canary could load it, or use the wrong route.
+        """
+        has_served_all = self._base_models(model for _, model, _ in self._canaries) == self._base_models(self.models)
+        if has_served_all and any(path in PATHS for path, _, _ in self._canaries):  # a canary may not suit other routes
+            self.fails_canary = self.fails_canary and self._is_doubted
+            self._doubted_until_s = time.monotonic() + DOUBT_S
+
+    def _end_doubt(self) -> None:
+        self.fails_canary = False
+        self._doubted_until_s = -math.inf
+
+    async def _send_canaries(self) -> None:
+        """Stop at the first that does not fail. An engine that drains or is broken fails at once, so a slow one is serving."""
+        self.heard()
+        if self.is_draining or self.fails_canary:  # behind a Service, only a new connection leads to another pod
             self._client.retire(self.root, self.address)
-        with suppress(TimeoutError):
-            status, answer = await self.ask(self.root + path, body=body)
-        is_aborted = has_aborted_choice(path, answer)
-        self.is_draining = is_drain_error(status, answer) or (self.is_draining and is_aborted)
-        self.fails_canary = is_aborted or status == 500 or (status == 401 and bool(self.headers))
+        served = [(path, body) for (path, _, _), body in reversed(self._canaries.items())]
+        try:
+            async with asyncio.timeout(self._clock.to_wall_seconds(self._patience_s)):
+                for path, body in [self._drain_canary] if self.is_draining else served:
+                    if not await self._is_canary_failed(path, body):
+                        self._end_doubt()
+                        return
+                    if self.is_draining:
+                        return
+            self.fails_canary = True
+        except TimeoutError:
+            self.is_draining = False
+            self._end_doubt()
+
+    async def _is_canary_failed(self, path: str, body: bytes) -> bool:
+        """Also update `is_draining` and `error`."""
+        status, answer = await self.ask(self.root + path, body=body)
+        is_aborted, is_refused = has_aborted_choice(path, answer), is_drain_error(status, answer)
+        self.is_draining = self._may_drain and (is_refused or (self.is_draining and is_aborted))
         if self.is_draining:
+            self._drain_canary = path, body
             self.error = f"{self.root}: the engine is shutting down, and takes no new requests"
-        elif self.fails_canary:
+        elif is_aborted or is_refused or status == 500 or (status == 401 and self.headers):
             what = "aborts" if is_aborted else f"answers {status} to"
             self.error = f"{self.root}{path}: {what} a request for one token; the engine's own log says why"
         else:
-            self._due_canary = None
+            return False
+        return True
 
     def _output_tokens(self, job: InFlightRequest) -> tuple[int, bool]:
         """Return the tokens of an answer, and whether they tell its steps exactly. Reading a prompt takes one step."""
@@ -442,8 +492,8 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
-            if serves and self._due_canary:
-                await self._send_due_canary(*self._due_canary)
+            if serves and (self.is_draining or self._is_doubted):
+                await self._send_canaries()
         except ConnectFailed as error:
             self._failed("unreachable", str(error))
             serves = False
@@ -459,8 +509,8 @@ class EngineMonitor:
             self._is_gone = False
             self.heard()
         elif serves is False and not has_timed_out:  # one lost packet must not take an engine out of use
-            self.is_draining = self.fails_canary = False
-            self._due_canary = None
+            self.is_draining = False
+            self._end_doubt()
             self.gone()
 
     def _log_change(self) -> None:

@@ -5,10 +5,11 @@ import json
 
 import pytest
 
+from live_bridge.engine import monitor as monitors
 from live_bridge.engine.shared_probe import SharedProbe
 from live_bridge.execution.aborts import is_drain_error
-from tests.live_bridge.api.sites import CHAT, buyer_and_seller, site, until
-from tests.live_bridge.real_nodes import status
+from tests.live_bridge.api.sites import CHAT, RERANK, TEXT, buyer_and_seller, site, until
+from tests.live_bridge.real_nodes import JSON, status
 
 SHUTDOWN = "cannot schedule new futures after shutdown"
 DRAINING = status(500, json.dumps({"error": {"message": SHUTDOWN, "code": 500}}).encode())
@@ -20,9 +21,10 @@ OFTEN = {"engine.metrics_interval_s": 0.05}
 NEVER = {"engine.metrics_interval_s": 60}
 
 
-async def ask(own, path=CHAT):
+async def ask(own, path=CHAT, **fields):
     """Return the status, and the header x-should-retry."""
-    body = json.dumps({"model": "m", "user": "ann", "messages": [{"role": "user", "content": "hi"}], "max_tokens": 9}).encode()
+    request = {"model": "m", "user": "ann", "messages": [{"role": "user", "content": "hi"}], "max_tokens": 9}
+    body = json.dumps(request | fields).encode()
     with await own.client.request("POST", own.url + path, [(b"x-api-key", b"ample")], body) as reply:
         await reply.body(1 << 20)
         return reply.status, reply.header(b"x-should-retry")
@@ -31,6 +33,20 @@ async def ask(own, path=CHAT):
 async def readiness(own):
     with await own.client.request("GET", f"{own.url}/ready") as reply:
         return reply.status
+
+
+async def list_models(own, entries):
+    server = own.engines[0]._server
+    handle, page = server._handler, json.dumps({"data": entries}).encode()
+
+    async def answer(request, response):
+        if request.path == "/v1/models":
+            response.send(200, JSON, page)
+        else:
+            await handle(request, response)
+
+    server._handler = answer
+    await own.node._read_models()
 
 
 def fail_first(own, *scripts):
@@ -165,6 +181,84 @@ async def test_a_broken_route_leaves_a_node_ready(tmp_path):
         assert (await ask(own, PATHS[1]))[0] == 500
         await own.node.engines.poll()
         assert await readiness(own) == 200
+
+
+M, LARGE, ADAPTER = {"id": "m", "root": "/weights"}, {"id": "large"}, {"id": "large", "parent": "m"}
+SYNONYM = {"id": "large", "root": "/weights"}
+
+
+@pytest.mark.parametrize(
+    ("listed", "served", "script"),
+    [
+        pytest.param(LARGE, ["m", "large"], BROKEN, id="model"),
+        pytest.param(LARGE, ["large"], BROKEN, id="the other model is unused"),
+        pytest.param(LARGE, ["m", "large"], ABORTING, id="aborts"),
+        pytest.param(LARGE, ["m", "large"], DRAINING, id="one backend of a gateway drains"),
+        pytest.param(ADAPTER, ["m", "large"], BROKEN, id="adapter"),
+        pytest.param(ADAPTER, ["large"], BROKEN, id="the adapter's base is unused"),
+    ],
+)
+async def test_a_broken_model_leaves_a_node_ready_for_its_others(tmp_path, listed, served, script):
+    async with site(tmp_path, **NEVER) as own:
+        await list_models(own, [M, listed])
+        assert {await ask(own, model=name) for name in served} == {(200, None)}
+        own.engines[0].script = lambda request, response: (script if b'"large"' in request.body else own.answer)(request, response)
+        assert (await ask(own, model="large"))[0] >= 500
+        await own.node.engines.poll()
+        assert (await readiness(own), await ask(own)) == (200, (200, None))
+
+
+@pytest.mark.parametrize(
+    ("listed", "served"), [(LARGE, ["m", "large"]), (ADAPTER, ["m"]), (SYNONYM, ["m"])], ids=["model", "adapter", "synonym"]
+)
+@pytest.mark.parametrize("script", [BROKEN, DRAINING], ids=["error", "drain"])
+async def test_a_node_is_not_ready_once_all_its_models_fail(tmp_path, listed, served, script):
+    async with site(tmp_path, **NEVER) as own:
+        await list_models(own, [M, listed])
+        for name in served:
+            await ask(own, model=name)
+        own.engines[0].script = script
+        await ask(own, PATHS[1])
+        await own.node.engines.poll()
+        assert await readiness(own) == 503
+
+
+@pytest.mark.parametrize(("path", "stream"), [(TEXT, False), (RERANK, False), (CHAT, True)])
+async def test_a_node_is_ready_while_any_kind_of_request_that_it_has_served_works(tmp_path, path, stream):
+    async with site(tmp_path, **NEVER) as own:
+
+        async def answer(request, response):
+            works = (request.path, json.loads(request.body).get("stream", False)) == (path, stream)
+            await (own.answer if works else BROKEN)(request, response)
+
+        assert await ask(own, path, stream=stream) == await ask(own) == (200, None)
+        own.engines[0].script = answer
+        assert (await ask(own))[0] == 500
+        await own.node.engines.poll()
+        assert await readiness(own) == 200
+
+
+async def test_failed_canaries_alone_do_not_keep_users_away_for_good(tmp_path):
+    async with site(tmp_path, **NEVER) as own:
+        await ask(own)
+        own.engines[0].script = BROKEN
+        await ask(own)
+        await own.node.engines.poll()
+        assert await readiness(own) == 503
+        own.node.engines.first._doubted_until_s -= monitors.DOUBT_S
+        await own.node.engines.poll()
+        assert await readiness(own) == 200
+
+
+@pytest.mark.parametrize("script", [BROKEN, DRAINING], ids=["error", "drain"])
+async def test_a_node_whose_engine_serves_nobody_is_ready_for_the_models_of_its_peers(tmp_path, script):
+    async with buyer_and_seller(tmp_path, 1) as (buyer, _):
+        await ask(buyer, model="other")
+        buyer.engines[0].script = script
+        await ask(buyer, PATHS[1], model="other")
+        await buyer.node.engines.poll()
+        assert not buyer.node.engines.first.is_ready
+        assert (await readiness(buyer), await ask(buyer)) == (200, (200, None))
 
 
 def test_an_error_that_quotes_a_request_is_no_drain():
