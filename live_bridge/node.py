@@ -324,7 +324,10 @@ class Node:
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
 
     def _warn_of_lost_protections(self, settings: NodeSettings) -> None:
-        warnings = protection_warnings(settings, self._port)
+        given: Container[str] = ()
+        with suppress(ConfigError):  # the file has changed since it was read
+            given = self._given_keys()
+        warnings = protection_warnings(settings, self._port, given)
         problems = self.node_status.problems
         for key in (*PROTECTIONS, "listen"):
             subject = f"protection {key}"

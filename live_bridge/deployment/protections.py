@@ -26,13 +26,13 @@ PROTECTIONS = {
 """Settings whose default is off: the check of `doctor` that reports the loss, and its effect."""
 
 
-def protection_warnings(settings: NodeSettings, port: int) -> dict[str, Problem]:
-    """Return a warning for each lost protection, by its key, and one for a port that is open to everybody."""
+def protection_warnings(settings: NodeSettings, port: int, given: Container[str] = ()) -> dict[str, Problem]:
+    """Return a warning for each lost protection that the owner has not `given`, by its key, and one for an open port."""
     usual = dict(flatten(defaults()))
     lost = _recorded(Path(settings.data_dir)) - _in_force(settings)
     warnings = {}
     for key, (check, effect) in PROTECTIONS.items():
-        if key in lost:
+        if key in lost and key not in given:
             what = "an invite or --public" if key == _INVITE else "this setting"
             way_out = f"set it again, or confirm the change with {key}={json.dumps(usual[key])}"
             warnings[key] = Problem(check, f"{key}: this node has run with {what}, and now {effect}; {way_out}", is_warning=True)

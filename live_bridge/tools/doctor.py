@@ -6,7 +6,7 @@ import os
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from contextlib import chdir, suppress
 from dataclasses import asdict
 from functools import cache, partial
@@ -17,7 +17,17 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import DNS_PREFIX, NETWORK_FILE, EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
+from live_bridge.config import (
+    DNS_PREFIX,
+    NETWORK_FILE,
+    EngineSettings,
+    NodeSettings,
+    defaults,
+    given_keys,
+    is_pool,
+    load_profile,
+    load_terms,
+)
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import node_settings
@@ -75,12 +85,13 @@ def run(args: argparse.Namespace) -> int:
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
-        return asyncio.run(examine(node_settings(args.config, given)))
+        return asyncio.run(examine(node_settings(args.config, given), given_keys(args.config, given)))
 
 
-async def examine(settings: NodeSettings) -> int:
+async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
     """Check a node's settings, and the node itself where it answers; return the exit status.
 
+    given    the keys that the owner has set
     errors   ConfigError, UserError, ApiKeysError for settings that cannot be used
     """
     load_terms(settings.market)
@@ -110,7 +121,7 @@ async def examine(settings: NodeSettings) -> int:
             except failures as error:
                 lines = [("wrong", str(error))]
                 status = 1
-            if warnings := [("warn", text) for text in doctor.reported_warnings(name)]:
+            if warnings := [("warn", text) for text in doctor.reported_warnings(name, given)]:
                 lines = [line for line in lines if line[0] != "ok"] + warnings
             for verdict, text in lines:
                 sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
@@ -362,10 +373,10 @@ class Doctor:
         if fault := (self._status or {}).get("faults", {}).get(check):
             raise UserError(fault)
 
-    def reported_warnings(self, check: str) -> list[str]:
+    def reported_warnings(self, check: str, given: Container[str] = ()) -> list[str]:
         """Return the warnings of the running node, or else those of a start with these settings."""
         if self._status is None:
-            warnings = protection_warnings(self._settings, self._settings.address()[1])
+            warnings = protection_warnings(self._settings, self._settings.address()[1], given)
             return [warning.text for warning in warnings.values() if warning.check == check]
         problems = self._status.get("problems", ())
         return [problem["text"] for problem in problems if problem["check"] == check and problem["is_warning"]]

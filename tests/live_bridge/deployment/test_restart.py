@@ -1,5 +1,6 @@
 """What a data folder remembers, and what a node says when a start or a reload drops a setting."""
 
+import argparse
 import json
 import signal
 import time
@@ -8,6 +9,7 @@ from dataclasses import asdict, replace
 import pytest
 import yaml
 
+from live_bridge import serve
 from live_bridge.config import DESCRIPTION_FILE, QUOTES_MARK, load_profile, load_terms, merged_settings
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.protections import protection_warnings, record_protections
@@ -15,7 +17,8 @@ from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_settings
 from live_bridge.ledger.local import open_ledger
-from live_bridge.tools.doctor import examine, node_url
+from live_bridge.tools import doctor
+from live_bridge.tools.doctor import node_url
 from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in
 from tests.live_bridge.real_nodes import Engine, running_nodes
 from wwwserve.conf import ConfigError
@@ -23,6 +26,12 @@ from wwwserve.conf import ConfigError
 
 def settings_in(folder, given=None):
     return node_settings(None, {"data_dir": str(folder), **(given or {})})
+
+
+def command(folder, *words):
+    parser = argparse.ArgumentParser()
+    serve.add_arguments(parser)
+    return parser.parse_args(["--data-dir", str(folder), "--engine", "fake", "--listen", "127.0.0.1:0", *words])
 
 
 def describe(folder, given):
@@ -40,14 +49,16 @@ def test_a_lost_protection_is_reported_until_it_is_turned_off_by_name(tmp_path, 
     assert not protection_warnings(protected, 1)
     record_protections(plain, ())
     assert [*protection_warnings(plain, 1)] == [key]
+    assert not protection_warnings(plain, 1, {key})
     record_protections(plain, {key})
     assert not protection_warnings(plain, 1)
 
 
-async def test_doctor_warns_before_a_folder_of_an_earlier_release_starts_without_its_keys(tmp_path, capsys):
+@pytest.mark.parametrize("confirmation", [[], ["api.keys_file=null"]])
+def test_doctor_warns_of_the_lost_keys_of_an_earlier_release_unless_the_command_confirms_that(tmp_path, capsys, confirmation):
     describe(tmp_path, {"api.keys_file": "users"})
-    assert await examine(settings_in(tmp_path, {"engine.kind": "fake", "listen": "127.0.0.1:0"})) == 0
-    assert "users   warn   api.keys_file: " in capsys.readouterr().out
+    assert doctor.run(command(tmp_path, *confirmation)) == 0
+    assert ("users   warn   api.keys_file: " in capsys.readouterr().out) == (not confirmation)
 
 
 @pytest.mark.parametrize("host", ["[]", "*", "0", "0.0", "0x0", "0.0.0.0", "[::]", "::", "[::0]", "[0:0:0:0:0:0:0:0]"])
@@ -117,6 +128,18 @@ async def test_a_node_reports_a_rewritten_profile_and_a_dropped_limit(tmp_path):
         await nodes.tell(0, signal.SIGTERM)
         await nodes.revive(0)
         assert sum(line["what"].startswith("trade.budget_per_day") for line in log_of(nodes)) == 2
+
+
+async def test_a_reload_or_a_start_that_confirms_a_change_does_not_ask_for_that(tmp_path):
+    own = {"trade": {"budget_per_day": 5, "max_owed": 5}}
+    async with Engine() as engine, running_nodes(tmp_path, [engine], last=own) as nodes:
+        file = nodes.data_dirs[0].parent / "config.yaml"
+        await reloaded(nodes, "success", lambda: set_in(file, trade={"budget_per_day": None, "max_owed": 5}))
+        await nodes.tell(0, signal.SIGTERM)
+        set_in(file, trade={"max_owed": None})
+        await nodes.revive(0)
+        assert not [line for line in log_of(nodes) if line["what"].startswith("trade.")]
+        assert not (await nodes.get("/status"))["problems"]
 
 
 async def test_a_reload_sends_the_engine_its_new_key(tmp_path):
