@@ -30,7 +30,7 @@ limits:                     # of each provider's owner, as on a node; docs/capac
   reserve: formula          # what sizes the market's reserve: formula, learned, fallback, or the folder of a trained one; needs a target. With as_trained, null = as the card advises
   make_or_buy: null         # stop buying what the own engine makes for less; null = only where nodes are predicted; advised = as the card says; needs a target
   as_trained: false         # limits only veto, and a policy hands over outside its training; without a target, the other limits are a node's
-  check_prices: null        # the target discounts only a fair price, and the rest of an ask counts in full; null = only where nodes are predicted; needs a target
+  check_prices: null        # the target discounts only a fair price, and the rest of an ask counts in full; null = only where nodes are predicted; ignored without a target
 reward:
   slo_met: 1                # of an own request attained
   slo_missed: 1             # of an own request missed; losing one costs 2, hosting one earns 1: nobody sells out its own users

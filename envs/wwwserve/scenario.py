@@ -307,11 +307,13 @@ class OwnerLimits:
             has_reserve = self.reserve != FORMULA or self.headroom != HEADROOM
             for key, default in (served_limits(vars(self)) | {"reserve": self.reserve if has_reserve else None}).items():
                 object.__setattr__(self, key, default)
+        if self.target_attainment is None and self.check_prices:  # false stays: it applies where these limits are served
+            object.__setattr__(self, "check_prices", None)
         require(
             self.as_trained or self.reserve is not None, "reserve must be named without as_trained, got null; set it to formula"
         )
         for key, value in vars(self).items():
-            has_effect = self.target_attainment or key in ("admission", "reject_set_back")
+            has_effect = self.target_attainment or key in ("admission", "reject_set_back", "check_prices")
             rule = f"needs a target, got {value}; set target_attainment, for example to {TARGET_ATTAINMENT}"
             require(bool(has_effect) or value == getattr(OwnerLimits, key), f"{key} {rule}")
         may_admit = self.admission or (self.admission is None and self.target_attainment is not None)

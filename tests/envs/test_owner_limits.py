@@ -11,6 +11,7 @@ from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_s
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario, terms
+from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.provider import RELEASED, SERVING, STARTING
@@ -105,6 +106,15 @@ def test_high_prices_cost_only_buyers_without_a_target_their_attainment():
 
 def test_a_target_does_not_make_local_only_trade():
     assert means(market("12-reasoning"), "local_only")["delegated_share"] == 0.0
+
+
+def test_limits_without_a_target_ignore_the_price_check():
+    served = OwnerLimits(as_trained=True)
+    assert replace(served, as_trained=False, target_attainment=None, reserve="formula", make_or_buy=None) == OwnerLimits()
+    for check in False, True:
+        simulation = market("10-chat", **{TARGET: None, "env.limits.check_prices": check})
+        assert not simulation.batch().world.node["checks_prices"].any()
+        assert replace(simulation.env.limits, as_trained=True).check_prices is check
 
 
 def test_limits_that_cannot_apply_are_refused():
