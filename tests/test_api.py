@@ -17,6 +17,7 @@ import griffe
 import pytest
 
 from live_bridge import former_names as of_nodes
+from tests.upgrade.revisions import RELEASES
 from wwwserve import former_names
 
 pytestmark = pytest.mark.e2e
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).parents[1]
 RELEASED = ROOT / "tests" / "released"
 COMMITS = ("2a9b608", "48e6f95", "6e62315", "067561d", "8ddb45e")
-LATER = ("5e14302", "5e71136", "9f4d8fe", "e63a4f7", "d4c3fc5", "5c0e631", "8137dba", "674732b", "d03723b", "99afd7e")
+LATER = tuple(commit for commit in RELEASES.values() if commit not in COMMITS)
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
 MOVED = former_names.MOVED | of_nodes.MOVED
@@ -74,8 +75,12 @@ INTERNAL_SINCE_0_5_0 = (
     ),
 )
 """Prefixes of changed names that were new in 0.4.0 or 0.5.0, and not in their docs/api.md."""
-NAMESAKES = "wwwserve.agents.reserve.episode.play:", "wwwserve.agents.policies.mixtures.LoadedPolicy.__getattribute__:"
-"""Internal functions that only share their name with a documented one, and a method that every object has."""
+NAMESAKES = (
+    "wwwserve.agents.reserve.episode.play:",
+    "wwwserve.agents.policies.mixtures.LoadedPolicy.__getattribute__:",
+    "wwwserve.envs.batch.BatchedMarket.__setattr__:",
+)
+"""Internal functions that only share their name with a documented one, and methods that every object has."""
 Sources = dict[str, str]
 
 

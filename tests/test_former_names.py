@@ -172,7 +172,7 @@ def test_a_star_import_of_a_nodes_settings_gives_all_that_it_gave():
     given = star_import("live_bridge.config")
     for version, commit in RELEASES.items():
         source = outlines(commit)["live_bridge/config.py"]
-        assert public_names(source, with_imports=version in {"0.14.0", "0.15.0"}) - given.keys() == set(), version
+        assert public_names(source, with_imports=version in {"0.14.0", "0.15.0", "0.16.0"}) - given.keys() == set(), version
     assert isinstance(given["node_settings"](None, {"engine.kind": "fake"}), given["NodeSettings"])
     assert given["json"] is json
     with pytest.deprecated_call(match="node_settings"):

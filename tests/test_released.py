@@ -31,9 +31,11 @@ import yaml
 
 from live_bridge.cli import main
 from live_bridge.config import TERMS_FILE, load_terms
+from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import node_settings
 from live_bridge.network.joining import enrol
 from live_bridge.network.roster import Roster
+from live_bridge.stored_settings import stored_overrides
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.serve import serve
 from tests.upgrade.revisions import RELEASES, ROOT
@@ -181,7 +183,8 @@ def test_a_policy_has_the_same_quote_weights(release: Path, case: str, expected:
 @trains
 def test_a_stored_run_continues(release: Path, case: str, expected: dict) -> None:
     run = configure(RunConfig, resumed([f"resume={case}", f"agents.steps={expected['steps']}"]))
-    assert run.env.name == read_yaml(Path(case.partition("/")[0], "config.yaml"))["env"]["name"]
+    folder = next(folder for folder in (Path(case), *Path(case).parents) if (folder / "config.yaml").is_file())
+    assert run.env.name == read_yaml(folder / "config.yaml")["env"]["name"]
     for key, value in expected.get("settings", {}).items():
         assert attrgetter(key)(run) == value
     steps: list[int] = []
@@ -797,6 +800,81 @@ def test_a_node_keeps_its_debt_and_follows_its_cards_advice_on_make_or_buy(relea
         status = get(f"{url}/status")
     assert (status["id"][:8], status["trade"]["owed"]) == ("ca537685", -333.399378)
     assert status["make_or_buy"]["applies"] is applies
+
+
+@data_of("0.16.0")
+def test_a_node_keeps_its_market_and_debt_and_knows_the_protections_that_it_has_lost(release):
+    with node("--config=node.yaml") as url:
+        status = get(f"{url}/status")
+    assert (status["id"][:8], status["trade"]["owed"]) == ("476ab206", -3.682421)
+    assert node_settings(Path("node.yaml"), {}).market == "open"
+    lost = {"api.keys_file": "users.keys", "peers.require_max_tokens": True, "trade.budget_per_day": 100}
+    assert protection_warnings(node_settings(Path("node.yaml"), {}), 0).keys() == lost.keys()
+    assert not protection_warnings(node_settings(Path("node.yaml"), lost), 0)
+    with node("--config=node.yaml", "api.keys_file=users.keys") as url:
+        assert get(Request(f"{url}/v1/models", headers={"authorization": f"Bearer {Path('alice.key').read_text().strip()}"}))
+
+
+@pytest.fixture
+def replica(release):
+    """Run the one replica of the sets of 0.16.0, on a free port."""
+    [port] = map(str, reserve_ports(1))
+    for file in [*release.glob("*.yaml"), *release.glob("*/engines.json"), *release.glob("*/description.json")]:
+        file.write_text(file.read_text().replace(":22454", f":{port}"))
+    for file in release.glob("*/engine_profile_*"):
+        file.rename(file.with_name(file.name.replace("22454", port)))
+    args = "fake-engine", "--profile=l4_qwen3_8b", "--engine-model=2", f"--port={port}"
+    with subprocess.Popen([sys.executable, "-m", "live_bridge", *args]) as process:
+        yield
+        process.terminate()
+
+
+@data_of("0.16.0")
+@pytest.mark.parametrize(
+    ("name", "node_id", "wanted", "start_s"), [("fleet", "83f8b236", 2, [1.833, 1.837]), ("router", "30e3a1a1", None, [None, None])]
+)
+@pytest.mark.usefixtures("replica")
+def test_a_replica_set_restarts_with_its_paused_engine_and_its_start_times(release, name, node_id, wanted, start_s):
+    assert stored_overrides(Path(name))["engine.url"].startswith("dns+"), "the stored settings list the set once"
+    with node(f"--config={name}.yaml") as url:
+        assert eventually(served_by, url) == node_id
+        status = get(f"{url}/status")
+    engines = status["engines"][:2]
+    assert [(engine["address"], engine["state"]) for engine in engines] == [("127.0.0.1", "serving"), (None, "paused")]
+    assert [engine["start_s"] for engine in engines] == pytest.approx(start_s, abs=1e-3)
+    assert [replicas["wanted"] for replicas in status["replica_sets"]] == [wanted]
+
+
+STOPPED_RUN, FINISHED_RUN = Path("runs/auto/d2585cabaae8"), Path("runs/auto/e48706db5f3a")
+
+
+@data_of("0.16.0")
+@trains
+def test_resume_auto_continues_a_run_with_the_defaults_of_its_release(release):
+    run_training("resume=auto agents=ppo agents.steps=73728 seed=1 curve_seeds=0")
+    rows = list(csv.DictReader((STOPPED_RUN / "metrics.csv").read_text().splitlines()))
+    updates = {int(row["agent_steps"]): float(row["train/reward_mean"]) for row in rows if row["train/reward_mean"]}
+    assert [int(row["agent_steps"]) for row in rows if row["train/reward_mean"]] == list(range(12_288, 73_729, 12_288))
+    assert updates[73_728] == pytest.approx(0.93, abs=0.2)
+    assert requests_per_episode(STOPPED_RUN) == pytest.approx(6879, abs=1)
+
+
+@data_of("0.16.0")
+@trains
+def test_resume_auto_finds_a_finished_run_and_trains_nothing(release):
+    before = {name: (FINISHED_RUN / name).read_bytes() for name in ("checkpoint.pt", "evaluation.json", "metrics.csv")}
+    run_training("resume=auto agents=ppo agents.steps=49152 curve_seeds=0")
+    assert {name: (FINISHED_RUN / name).read_bytes() for name in before} == before
+    assert set(Path("runs/auto").glob("*/")) == {STOPPED_RUN, FINISHED_RUN}
+
+
+@data_of("0.16.0")
+def test_the_benchmark_of_competing_providers_keeps_its_entries(release):
+    entries = {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")}
+    args = "benchmark", "benchmark=competing", f"policies=[{FINISHED_RUN}/ppo_wwwserve]", "episodes=4"
+    table = subprocess.check_output([sys.executable, "-m", "wwwserve", *args], text=True)
+    assert re.search(r"-1,653 ±735 .* -452 ±431", table)
+    assert {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")} == entries
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:

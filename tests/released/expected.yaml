@@ -214,3 +214,17 @@
     replay logs/grown.jsonl --policy=./dqn: ["1071 events, the same commands, 16 policy queries"]
   served:
     --engine=fake --policy=./dqn market=open:
+0.16.0:
+  commands:
+    ledger audit node: [183 entries, 150060.000000 credits, head c27b7802]
+    replay node/event_log.1.jsonl --policy=ppo_provider_v4: ["889 events, the same commands, 9 policy queries"]
+    replay node/event_log.2.jsonl --policy=ppo_provider_v4: ["253 events, the same commands, 3 policy queries"]
+    replay logs/seller.jsonl --policy=constant:4-1-4-3: ["729 events, the same commands, 8 policy queries"]
+    replay logs/fixed.jsonl --policy=ppo_provider_v4: ["737 events, the same commands, 10 policy queries"]
+    replay fleet/event_log.1.jsonl --policy=ppo_fleet_v2: ["337 events, the same commands, 16 policy queries"]
+    replay fleet/event_log.jsonl --policy=ppo_fleet_v2: ["124 events, the same commands, 7 policy queries"]
+    replay router/event_log.jsonl --policy=ppo_general: ["128 events, the same commands, 4 policy queries"]
+  logits: {runs/auto/e48706db5f3a/ppo_wwwserve: [106, 10.120, -8.548]}
+  runs:
+    runs/auto/d2585cabaae8: {steps: 49152, first: [36864, 49152], last: [49152, 49152], settings: {agents.learning_rate: 0.004}}
+    runs/auto/e48706db5f3a: {steps: 61440, first: [49152, 61440], last: [61440, 61440]}

@@ -400,6 +400,12 @@ DIGESTS_OF_0_15_0 = [
 ]
 
 
+def drawn_actions(env):
+    random = np.random.default_rng(2)
+    while env.agents:
+        yield dict(zip(env.agents, (5 * random.random((4, 4))).astype(int), strict=True))
+
+
 @pytest.fixture
 def data_of_0_15_0(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -424,10 +430,55 @@ def test_a_saved_episode_continues_with_its_quote_and_handover_as_in_0_15_0(file
     if file == "state.pickle":
         env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="steady.yaml", market="terms.yaml", overrides=AS_TRAINED)
         env.restore(saved)
-    random = np.random.default_rng(2)
-    actions = (dict(zip(env.agents, (5 * random.random((4, 4))).astype(int), strict=True)) for _ in range(44))
-    assert digest_of_steps(env, actions) == ("281faaf736c5219b", pytest.approx([2006.08, 964.1, 3744.77], abs=0.05))
-    assert not env.agents
+    assert digest_of_steps(env, drawn_actions(env)) == ("281faaf736c5219b", pytest.approx([2006.08, 964.1, 3744.77], abs=0.05))
+
+
+OWN_TARGET = TARGET["overrides"]
+CHECKED, UNCHECKED = ({"env.limits.check_prices": check} for check in (True, False))
+TRAINED = "./runs/auto/e48706db5f3a/ppo_wwwserve"
+DIGESTS_OF_0_16_0 = [
+    ("town.yaml", OWN_TARGET | CHECKED, 0, "ppo_provider_v4", "7e5d741ac1c74ce0", [2308.03, 1161.71, 7193.75]),
+    ("town.yaml", OWN_TARGET | UNCHECKED, 0, "ppo_provider_v4", "a4dd8047c6b95dae", [2370.95, 1214.01, 7146.19]),
+    ("town.yaml", OWN_TARGET, 0, "ppo_provider_v4", "a4dd8047c6b95dae", [2370.95, 1214.01, 7146.19]),
+    ("steady.yaml", AS_TRAINED, 2, TRAINED, "52c7a8ae2fa905dc", [2502.22, 1274.91, 7313.93]),
+    ("steady.yaml", AS_TRAINED | UNCHECKED, 2, TRAINED, "99c5ce0b703b73ca", [2633.3, 1339.76, 7379.86]),
+    ("steady.yaml", AS_TRAINED | OWN_TARGET | CHECKED, 2, "ppo_router", "5a6c9979912c3ee2", [2699.84, 1382.29, 7349.86]),
+    ("steady.yaml", AS_TRAINED | OWN_TARGET, 2, "ppo_router", "c1e3e7931df87e05", [2711.95, 1374.26, 7356.19]),
+    (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "bc86afb1201228c3", [189.56, 126.16, 27321.09]),
+]
+CONTINUED_OF_0_16_0 = {  # the rest of the saved episode, and the next one
+    "state.pickle": [("85181d4a21c8fdf8", [1221.21, 589.96, 3466.64]), ("cfc85e003737e15a", [1711.58, 871.49, 6762.77])],
+    "env.pickle": [("425e71af4f579ff9", [1390.41, 679.27, 3390.93]), ("65a9a41ce5112e73", [2732.22, 1406.05, 6745.8])],
+}
+
+
+@pytest.fixture
+def data_of_0_16_0(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/448ddd3/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_16_0)
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_16_0")
+def test_buyers_with_and_without_the_price_check_play_as_in_0_16_0(file, overrides, seed, policy, digest, sums):
+    arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
+    episode = Episode(arguments=arguments, seed=seed, policy=policy, others=EXPENSIVE_PEERS if overrides else {})
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.parametrize(("file", "next_seed"), [("state.pickle", None), ("env.pickle", 7)])
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_16_0")
+def test_a_saved_episode_and_the_next_one_have_the_holds_and_handover_of_0_16_0(file, next_seed):
+    env = saved = pickle.loads(Path(file).read_bytes())
+    if file == "state.pickle":
+        env = wwwserve.market_v4.parallel_env("town.yaml", market="terms.yaml", overrides=OWN_TARGET | CHECKED)
+        env.restore(saved)
+    for digest, sums in CONTINUED_OF_0_16_0[file]:
+        assert digest_of_steps(env, drawn_actions(env)) == (digest, pytest.approx(sums, abs=0.05))
+        env.reset(seed=next_seed)
 
 
 def test_every_id_is_pinned() -> None:

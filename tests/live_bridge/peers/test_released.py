@@ -136,7 +136,7 @@ async def assert_sale(nodes, engine, buyer, seller, price):
 @pytest.mark.parametrize(
     "command",
     [
-        *(pytest.param(f"0.{minor}.0", marks=pytest.mark.slow) for minor in range(6, 15)),
+        *(pytest.param(f"0.{minor}.0", marks=pytest.mark.slow) for minor in range(6, 16)),
         LAST_RELEASE,
     ],
     indirect=True,
@@ -156,7 +156,7 @@ async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_ope
     ("command", "policy"),
     [
         ("0.11.0", NEVER),
-        *(pytest.param(version, "ppo_router", marks=pytest.mark.slow) for version in ("0.12.0", "0.13.0", "0.14.0")),
+        *(pytest.param(version, "ppo_router", marks=pytest.mark.slow) for version in ("0.12.0", "0.13.0", "0.14.0", "0.15.0")),
         (LAST_RELEASE, "ppo_router"),
     ],
     indirect=["command"],
