@@ -37,6 +37,7 @@ PROGRAMS = {
     "wwwserve.agents.policies.export": {"envs"},
     "wwwserve.agents.policies.export_check": {"envs"},
     "wwwserve.agents.policies.export_environment": {"envs"},
+    "wwwserve.agents.policies.export_source": {"envs"},
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.policies.mixtures": {"envs"},  # for the type checker only

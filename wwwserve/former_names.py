@@ -243,7 +243,12 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
-    "wwwserve.agents.policies.export": {"CHECKED_ROWS": 10_000},
+    "wwwserve.agents.policies.export": {
+        "CHECKED_ROWS": 10_000,
+        "put_start": "wwwserve.agents.training.algorithms.warm_start:put_start",
+        **{name: f"wwwserve.agents.policies.actors:{name}" for name in ("Actor", "ActorPolicy", "SB3Policy", "actor_of")},
+        **{name: f"wwwserve.agents.policies.export_check:{name}" for name in ("LOG_PROB_TOLERANCE", "TOLERANCE", "gap")},
+    },
     "wwwserve.agents.policies.mixtures": {"QuoteWarning": "types:SimpleNamespace"},  # in pickles of loaded policies
     "wwwserve.agents.policies.serving_setup": {"resolve_setup": _resolve_setup},
     "wwwserve.agents.training.algorithms.league": {"Market": "wwwserve.envs.mixture:TrainingBatch"},

@@ -10,13 +10,21 @@ from sb3_contrib.common.recurrent.type_aliases import RNNStates
 from stable_baselines3.common.policies import BasePolicy
 from stable_baselines3.common.vec_env import VecNormalize
 
+from wwwserve.agents.policies.actors import RECURRENT_RULE, SERVABLE, ActorPolicy
 from wwwserve.agents.policies.export_libraries import Network
 from wwwserve.agents.policies.policy import OnnxPolicy, UniformPolicy
+from wwwserve.agents.policies.registry import PolicyError
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.envs.selection import Selection
 from wwwserve.envs.spaces import flat_masks
-from wwwserve.market.action import MASK_SIZE
+from wwwserve.market.action import MASK_SIZE, mask_width
+from wwwserve.market.market_config import OPEN_VERSION
+from wwwserve.market.observation import OBSERVATION_SIZE, SIZE_BY_VERSION, mask_size
 
+TOLERANCE = 1e-5
+"""Largest difference between a logit of torch and of ONNX, relative to the largest logit if that exceeds 1."""
+LOG_PROB_TOLERANCE = 1e-4
+"""The same for the log-probability of an action, which sums the errors of all heads."""
 _SIMULATIONS = {2: ("wwwserve", "quotes"), 3: ("waves", "elastic"), 4: ("fleets", "elastic"), 5: ("waves", "open")}
 """Scenario and market by observation version."""
 _STEPS = 32
@@ -44,6 +52,79 @@ def next_logits(policy: OnnxPolicy, observations: np.ndarray) -> np.ndarray:
     if policy.memory:
         policy.memory.advance()
     return logits
+
+
+def check_logits(actor: torch.nn.Module, size: int, name: str, flat: Selection | None, prices: int) -> None:
+    rule = (
+        f"{name}: the actor must map observations (n, {SIZE_BY_VERSION[3]}) or (n, {OBSERVATION_SIZE}) to logits (n, {MASK_SIZE})"
+        f", or (n, {SIZE_BY_VERSION[OPEN_VERSION]}) to (n, {mask_width(prices)}) for {prices} price_levels"
+        ", or to a logit or Q-value for each flat action"
+    )
+    way_out = f"pass the heads of a network that has only some, and {SERVABLE}"
+    try:
+        logits = ActorPolicy(actor, 0).step(np.zeros((2, size), np.float32))
+    except Exception as error:
+        raise PolicyError(f"{rule}, got {error!r}; {way_out}. {RECURRENT_RULE}") from error
+    if logits.shape != (2, math.prod(flat.sizes) if flat else mask_size(size, prices)):
+        raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {way_out}")
+
+
+def check_decisions(actor: torch.nn.Module, name: str) -> None:
+    """A node asks for one provider at a time, so a row's logits must follow from that row and its memory alone."""
+    player = ActorPolicy(actor, 0)
+    rows = np.concatenate(real_observations(player.observation_version))
+
+    def first_step(part: np.ndarray) -> np.ndarray:
+        player.reset(math.inf)
+        return player.step(part.copy())
+
+    logits, again, alone = map(first_step, (rows, rows, rows[-1:]))
+    if not np.isfinite(logits).all():
+        rule = f"the logits must be finite on observations from the simulator, got {logits[~np.isfinite(logits)][0]}"
+        raise PolicyError(f"{name}: {rule}; entries are often 0, so add a small constant before a logarithm or a division")
+    tolerance = TOLERANCE * max(1.0, np.abs(logits).max())
+    if np.abs(again - logits).max() > tolerance:
+        raise PolicyError(f"{name}: the same observation must give the same logits; turn noise off in eval mode. {RECURRENT_RULE}")
+    if not np.abs(alone[0] - logits[-1]).max() <= tolerance:
+        advice = "use LayerNorm or running statistics in place of statistics of the batch"
+        raise PolicyError(f"{name}: a provider's logits must not depend on the other rows, since a node has only its own; {advice}")
+
+
+def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
+    """Find the largest difference of a logit from torch's, on observations from the simulator, as TOLERANCE measures it."""
+    steps = real_observations(policy.observation_version)
+    expected, largest = ActorPolicy(actor, 0), []
+    policy.reset(math.inf)
+    for step in steps:  # in sequence, so that a memory counts
+        logits = expected.step(step.copy())
+        largest.append(np.abs(next_logits(policy, step) - logits).max() / max(1.0, np.abs(logits).max()))
+    return float(np.max(largest))
+
+
+def check_translation(exported: OnnxPolicy, actor: torch.nn.Module) -> None:
+    error = gap(exported, actor)
+    if not error <= TOLERANCE:
+        advice = "avoid operations that enlarge rounding errors, such as a division by nearly 0"
+        raise PolicyError(f"{exported.name}: ONNX and torch must agree to {TOLERANCE:g}, got {error:g}; {advice}")
+
+
+def check_log_probs(trained: BasePolicy, exported: OnnxPolicy, selection: Selection, statistics: VecNormalize | None) -> None:
+    error = log_prob_gap(exported, trained, selection, statistics)
+    if not error <= LOG_PROB_TOLERANCE:
+        raise PolicyError(
+            f"{exported.name}: the export must act as {type(trained).__name__} does, but their log-probabilities differ by "
+            f"{error:.2g}; compute the logits only in the features extractor, mlp_extractor.forward_actor and action_net, "
+            "or export a torch module that maps observations to logits"
+        )
+
+
+def check_scores(trained: Network, exported: OnnxPolicy, selection: Selection, statistics: VecNormalize | None) -> None:
+    error = score_gap(exported, trained, selection, statistics)
+    if not error <= LOG_PROB_TOLERANCE:
+        raise PolicyError(
+            f"{exported.name}: the export must act as the trained policy does, but their outputs differ by {error:.2g}; "
+            "use masks only to forbid actions, or export a torch module that maps observations to logits or Q-values"
+        )
 
 
 def score_gap(exported: OnnxPolicy, trained: Network, selection: Selection, vec_normalize: VecNormalize | None) -> float:

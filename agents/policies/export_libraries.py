@@ -39,35 +39,32 @@ class Network(torch.nn.Module):
         return scores
 
 
-def network_of(policy: object, name: str) -> torch.nn.Module | None:
-    """Return the torch module of anything that was trained in torch, and None for other policies."""
-    if isinstance(policy, BaseAlgorithm):
-        policy = policy.policy
+def q_network_of(policy: torch.nn.Module) -> Network | None:
+    """Return None unless it is the policy of one of SB3's Q-learners, or its quantiles."""
     if isinstance(policy, DQNPolicy | QRDQNPolicy):
         return _from_q_policy(policy)
-    if isinstance(policy, QuantileNetwork):
-        layers = torch.nn.Sequential(policy, _MeanOfQuantiles())
-        spaces = policy.observation_space, policy.action_space
-        return Network(layers, spaces, lambda seen, _: copy.deepcopy(layers).cpu().eval()(seen), q_values=True)
-    if is_experiment(policy):
-        return _from_experiment(policy, name)
-    if _is_instance(policy, "ray.rllib.algorithms.algorithm", "Algorithm") or _is_instance(
-        policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule"
-    ):
-        raise PolicyError(f"{name}: export needs one RLlib module, got {type(policy).__name__}; pass algorithm.get_module(ID)")
-    if _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule"):
-        return _from_rl_module(policy, name)
-    return policy if isinstance(policy, torch.nn.Module) else None
+    if not isinstance(policy, QuantileNetwork):
+        return None
+    layers = torch.nn.Sequential(policy, _MeanOfQuantiles())
+    spaces = policy.observation_space, policy.action_space
+    return Network(layers, spaces, lambda seen, _: copy.deepcopy(layers).cpu().eval()(seen), q_values=True)
 
 
 def is_experiment(policy: object) -> bool:
     return _is_instance(policy, "benchmarl.experiment", "Experiment")
 
 
+def is_of_rllib(policy: object) -> bool:
+    return _has_several_modules(policy) or _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule")
+
+
+def _has_several_modules(policy: object) -> bool:
+    is_algorithm = _is_instance(policy, "ray.rllib.algorithms.algorithm", "Algorithm")
+    return is_algorithm or _is_instance(policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule")
+
+
 def model_of(policy: object) -> BaseAlgorithm | None:
     """Return the SB3 model that a policy or layer is a part of, if it still exists. Only the model knows the environment."""
-    if isinstance(policy, BaseAlgorithm):
-        return policy
     models = [model for model in _instances(BaseAlgorithm) if hasattr(model, "policy")]
     return next((model for model in models if any(part is policy for part in model.policy.modules())), None)
 
@@ -113,7 +110,7 @@ def _from_q_policy(policy: DQNPolicy | QRDQNPolicy) -> Network:
     return Network(layers, (policy.observation_space, policy.action_space), scorer, q_values=True)
 
 
-def _from_experiment(experiment: Any, name: str) -> Network:
+def from_experiment(experiment: Any, name: str) -> Network:
     from benchmarl.models import Mlp, SequenceModel
     from benchmarl.models.common import Model
     from tensordict import TensorDict
@@ -182,14 +179,22 @@ class _RLModuleLayers(torch.nn.Module):
 
 
 def _check_connectors(module: Any, name: str) -> None:
-    """Look at the connectors of the EnvRunner that plays a module, if that is in this process."""
+    """Look at the connectors of the EnvRunner that plays a module."""
     from ray.rllib.connectors.env_to_module import MeanStdFilter
     from ray.rllib.env.env_runner import EnvRunner
 
-    for runner in map(vars, _instances(EnvRunner)):
+    def plays(runner: dict[str, Any]) -> bool:
         played: Any = runner.get("module")
-        if not any(part is module for part in (played.values() if hasattr(played, "values") else [played])):
-            continue
+        return any(part is module for part in (played.values() if hasattr(played, "values") else [played]))
+
+    runners = [vars(runner) for runner in _instances(EnvRunner) if plays(vars(runner))]
+    if not runners:
+        warnings.warn(
+            f"{name}: no EnvRunner in this process plays this module, so its connectors are unknown; "
+            "make sure that none transforms observations or actions, such as MeanStdFilter, as the export leaves them out",
+            stacklevel=2,
+        )
+    for runner in runners:
         for pipeline in ("_env_to_module", "_module_to_env"):
             for connector in getattr(runner.get(pipeline), "connectors", ()):
                 got = type(connector).__name__
@@ -203,7 +208,9 @@ def _check_connectors(module: Any, name: str) -> None:
                     )
 
 
-def _from_rl_module(module: Any, name: str) -> Network:
+def from_rllib(module: Any, name: str) -> Network:
+    if _has_several_modules(module):
+        raise PolicyError(f"{name}: export needs one RLlib module, got {type(module).__name__}; pass algorithm.get_module(ID)")
     if module.is_stateful():
         raise PolicyError(
             f"{name}: an RLlib module must keep no state, got a recurrent one; train with use_lstm=False, or wrap it in a torch "

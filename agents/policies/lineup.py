@@ -7,7 +7,8 @@ import torch
 import yaml
 
 from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.policies.export import ActorPolicy, Origin, actor_of, export
+from wwwserve.agents.policies.actors import ActorPolicy, actor_of
+from wwwserve.agents.policies.export import Origin, export
 from wwwserve.agents.policies.policy import Lineup, LoadedPolicy, member_seed
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, member_folder, read_card
 

@@ -16,9 +16,10 @@ from wwwserve.agents.evaluation.episodes import Settings, play_lineup
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
-from wwwserve.agents.policies.export import export, put_start
+from wwwserve.agents.policies.export import export
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.algorithms.mappo import Actor
+from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.conf.compose import configure

@@ -15,10 +15,10 @@ from tests.envs.small_market import PROFILES, market, who
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.results import ResultsTable
-from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import TUNED_OPEN_RULES, PolicyError, folder_of
 from wwwserve.agents.training.algorithms.mappo import Actor
+from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.market.market_config import put

@@ -19,6 +19,7 @@ from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.vec_env import DummyVecEnv, VecNormalize
 
 from wwwserve.agents.policies import export as exporting
+from wwwserve.agents.policies.actors import Actor
 from wwwserve.agents.policies.export import add_scores, export
 from wwwserve.agents.policies.policy import OnnxPolicy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError
@@ -152,7 +153,7 @@ def test_a_weight_that_is_not_a_number_is_refused_and_the_former_policy_stays(ex
 def test_a_file_that_computes_something_else_is_never_published(
     exported: tuple[PPO, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    other = exporting.to_onnx(exporting.Actor(learner(net_arch=[8]).policy).eval())
+    other = exporting.to_onnx(Actor(learner(net_arch=[8]).policy).eval())
     monkeypatch.setattr(exporting, "to_onnx", lambda actor: other)
     with pytest.raises(PolicyError, match="x: ONNX and torch must agree to 1e-05, got "):
         export(exported[0].policy, tmp_path / "x", ORIGIN)

@@ -1,5 +1,6 @@
 """An export acts as the policy did in its own environment, or is refused with the cause."""
 
+import gc
 import logging
 import sys
 import threading
@@ -20,6 +21,7 @@ import wwwserve
 from wwwserve import PolicyError, export, load_trained
 from wwwserve.agents.policies.export_environment import check_environment
 from wwwserve.envs.selection import Selection
+from wwwserve.market.observation import AT
 
 EVERYTHING = Selection(106, wwwserve.terms("open").markups)
 
@@ -58,10 +60,104 @@ class Exploration(gymnasium.ActionWrapper):
         return self.np_random.integers(self.action_space.nvec) if self.np_random.random() < 0.25 else action
 
 
-@pytest.mark.parametrize("wrapper", [Noise, Exploration])
-def test_noise_that_only_serves_the_training_gets_a_warning(wrapper):
-    with pytest.warns(UserWarning, match="adds random noise"):
+class NoisyLoad(Noise):
+    def observation(self, observation):
+        return np.where(np.arange(106) == AT.load_fast, super().observation(observation), observation)
+
+
+class Stale(gymnasium.ObservationWrapper):
+    """Shows the previous observation at every `period`-th step."""
+
+    def __init__(self, env, period=8):
+        super().__init__(env)
+        self.period, self.history = period, []
+
+    def observation(self, observation):
+        self.history.append(observation)
+        return self.history[-2:][0 if len(self.history) % self.period == 0 else -1]
+
+
+class Outage(gymnasium.ActionWrapper):
+    def action(self, action):
+        return np.array([*action[:2], 0, action[3]]) if self.np_random.random() < 0.15 else action
+
+
+class OneSeat(VecEnvWrapper):
+    """Plays a constant for all slots but the first, and may show them as offline."""
+
+    hides = False
+
+    def reset(self):
+        return self.shown(self.venv.reset())
+
+    def step_async(self, actions):
+        self.venv.step_async(np.where(np.arange(self.num_envs)[:, None] > 0, [4, 1, 4, 2], actions))
+
+    def step_wait(self):
+        seen, *rest = self.venv.step_wait()
+        return self.shown(seen), *rest
+
+    def shown(self, seen):
+        seen[1:, AT.online] *= not self.hides
+        return seen
+
+
+class OneVisibleSeat(OneSeat):
+    hides = True
+
+
+@pytest.mark.parametrize("wrapper", [Noise, NoisyLoad, Exploration, Stale, Outage])
+def test_a_change_that_only_serves_the_training_gets_a_warning(wrapper):
+    with pytest.warns(UserWarning, match="adds random noise, or changes some"):
         check_environment(PPO("MlpPolicy", wrapper(provider()), seed=0), EVERYTHING, "mine", has_interval=False)
+
+
+def test_a_mask_that_is_rarely_narrowed_gets_a_warning():
+    env = ActionMasker(provider(), lambda env: env.action_masks() & ((np.arange(20) != 4) | (env.np_random.random() > 0.2)))
+    with pytest.warns(UserWarning, match="changes some"):
+        check_environment(MaskablePPO("MlpPolicy", env, seed=0), EVERYTHING, "mine", has_interval=False)
+
+
+def test_seats_that_the_learner_never_plays_are_no_transform():
+    check_environment(PPO("MlpPolicy", VecNormalize(OneVisibleSeat(markets())), seed=0), EVERYTHING, "mine", has_interval=False)
+    with pytest.warns(UserWarning, match="changes some"):
+        check_environment(PPO("MlpPolicy", OneSeat(markets()), seed=0), EVERYTHING, "mine", has_interval=False)
+
+
+def test_the_check_leaves_no_trace_of_its_steps(tmp_path, capfd):
+    steps, file = [], tmp_path / "record"
+    file.write_text("training")
+
+    class Recorder(gymnasium.Wrapper):
+        def step(self, action):
+            steps.append(action)
+            file.write_text("overwritten")
+            np.save(tmp_path / "action", action)
+            print(action, file=log, flush=True)
+            print(action)
+            return super().step(action)
+
+    env = gymnasium.wrappers.TransformObservation(Recorder(provider()), np.square, None)
+    with (tmp_path / "log").open("w") as log, pytest.raises(PolicyError, match="transform observations"):
+        check_environment(PPO("MlpPolicy", env), EVERYTHING, "mine", has_interval=False)
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"record": "training", "log": ""}
+    assert (steps, capfd.readouterr().out) == ([], "")
+
+
+def test_a_wrapper_that_would_change_files_otherwise_ends_the_check_with_a_warning(tmp_path):
+    env = gymnasium.wrappers.TransformReward(provider(), lambda _: tmp_path.rmdir())
+    with pytest.warns(UserWarning, match="cannot play a copy.*os.rmdir"):
+        check_environment(PPO("MlpPolicy", env), EVERYTHING, "mine", has_interval=False)
+    assert tmp_path.exists()
+
+
+def test_a_policy_whose_model_is_gone_warns_unless_it_gets_its_statistics(tmp_path):
+    env = VecNormalize(markets())
+    policy = PPO("MlpPolicy", env).policy
+    gc.collect()
+    with pytest.warns(UserWarning, match="no longer exists.*vec_normalize="):
+        export(policy, tmp_path / "raw")
+    assert load_trained(export(policy, tmp_path / "mine", vec_normalize=env)).policy.card["observation"]["normalized"]
 
 
 @pytest.mark.parametrize(
@@ -72,6 +168,9 @@ def test_noise_that_only_serves_the_training_gets_a_warning(wrapper):
         (PPO, lambda: gymnasium.wrappers.TransformAction(provider(), np.zeros_like, None), "transform actions"),
         (PPO, lambda: gymnasium.wrappers.TransformObservation(Noise(provider()), lambda seen: 0.9 * seen, None), "observations"),
         (PPO, lambda: gymnasium.wrappers.TransformAction(provider(), lambda levels: levels.clip(1), None), "transform actions"),
+        (PPO, lambda: gymnasium.wrappers.TransformObservation(provider(), lambda seen: seen.round(2), None), "observations"),
+        (PPO, lambda: gymnasium.wrappers.TransformObservation(provider(), lambda seen: 1 - seen, None), "observations"),
+        (PPO, lambda: Stale(provider(), period=1), "transform observations"),
         (PPO, lambda: Twice(provider()), "skip decisions"),
         (MaskablePPO, lambda: ActionMasker(provider(), lambda _: np.arange(20) % 5 == 0), "narrow the action mask"),
     ],

@@ -171,6 +171,7 @@ def test_a_model_of_sb3_and_its_export_choose_alike(tmp_path: Path, algorithm: A
     assert (np.ravel_multi_index(tuple(levels.T), env.sizes) == expected).mean() > 0.99
 
 
+@pytest.mark.filterwarnings("ignore:.*no longer exists")
 def test_a_model_brings_along_the_heads_and_entries_of_flat_actions(tmp_path: Path) -> None:
     env = market_v4.parallel_env(actions="flat", mask="info", heads=["commit", "price"], entries=["markup", "online"])
     policy = DQNPolicy(env.observation_space("provider_0"), env.action_space("provider_0"), lambda _: 0.0)
@@ -279,6 +280,7 @@ def test_a_node_of_0_14_0_refuses_it_with_a_message(joint: Path, tmp_path: Path)
     assert done.returncode and "format is 2, this build needs 1;" in done.stderr and "Traceback" not in done.stderr
 
 
+@pytest.mark.filterwarnings("ignore:.*no longer exists")
 def test_any_policy_class_of_sb3_that_gives_the_logits_of_each_head_is_an_actor(tmp_path: Path) -> None:
     seen = Box(0, 1, (106,))
     network = QNetwork(seen, Discrete(20), FlattenExtractor(seen), 106)

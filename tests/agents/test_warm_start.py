@@ -8,11 +8,12 @@ import pytest
 import torch
 from learners import MAPPO, ORIGIN, train
 
-from wwwserve.agents.policies.export import export, put_start
+from wwwserve.agents.policies.export import export
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import PolicyError
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.algorithms.mappo import Actor
+from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 
 

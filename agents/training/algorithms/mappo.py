@@ -14,11 +14,11 @@ from typing import NamedTuple, Unpack
 import torch
 from torch import Tensor, nn
 
-from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.algorithms.advantages import refined
 from wwwserve.agents.training.algorithms.league import League
 from wwwserve.agents.training.algorithms.loop import LoopOptions, Part, Trained, TrainingLoop, minibatch_rows
+from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.agents.training.config.settings import MappoLearner
 from wwwserve.agents.training.nn.levels import chosen, masked_log_probs, sample_action
 from wwwserve.agents.training.nn.tanh import ACTIVATIONS

@@ -23,11 +23,12 @@ from stable_baselines3.common.torch_layers import BaseFeaturesExtractor
 from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
-from wwwserve.agents.policies.export import Actor, put_start
+from wwwserve.agents.policies.actors import Actor
 from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.algorithms.advantages import refined
 from wwwserve.agents.training.algorithms.imitation import imitate
 from wwwserve.agents.training.algorithms.loop import LoopOptions, Trained, TrainingLoop, minibatch_rows
+from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.agents.training.config.settings import RecurrentLearner, ReserveLearner, SB3Learner
 from wwwserve.agents.training.nn.levels import LevelsDistribution
 from wwwserve.agents.training.nn.tanh import ACTIVATIONS
