@@ -152,26 +152,34 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _build_node(args: argparse.Namespace) -> "Node":
+    from live_bridge.deployment.last_market import keeps_last_market
+
     settings = merged_settings(args.config, overrides(args))
+    recalls_market = run_loop(keeps_last_market(args.config, overrides(args)))
     pending = None
     if settings.is_invite_only:
         from live_bridge.network.joining import PendingJoin, restore_agreed_settings, try_enrol
 
         folder = Path(settings.data_dir)
         restore_agreed_settings(folder)
-        settings = node_settings(args.config, overrides(args))
+        settings = node_settings(args.config, overrides(args), recalls_market=recalls_market)
         if error := run_loop(try_enrol(settings)):
             pending = PendingJoin(settings, error, partial(_check_as_member, args))
         if not (folder / NETWORK_FILE).exists() and "market" not in given_keys(args.config, overrides(args)):
             # until the terms are known: only this market accepts all settings under `trade`
             args = argparse.Namespace(**vars(args) | {"settings": [*args.settings, "market=open"]})
-    settings = node_settings(args.config, overrides(args))  # with the network's terms
+    settings = node_settings(args.config, overrides(args), recalls_market=recalls_market)  # with the network's terms
     from live_bridge.factory import prepare_data_dir
     from live_bridge.node import Node
 
-    market = node_market(merged_settings(args.config, overrides(args)), given_keys(args.config, overrides(args)))
+    given = given_keys(args.config, overrides(args))
+    market = node_market(merged_settings(args.config, overrides(args)), given, recalls_market=recalls_market)
     node = Node(settings, settings_reader(args), market.reason, pending, partial(given_keys, args.config, overrides(args)))
     prepare_data_dir(settings, Path(settings.data_dir))  # and the log, since loading the policy may warn
+    if not recalls_market:
+        logging.getLogger(__name__).warning(
+            "market: using market=%s, since that of the last run does not suit this command; set `market` for another", market.name
+        )
     _keep_terms(settings, market)
     if pending is None:
         _suggest_command(args, settings)

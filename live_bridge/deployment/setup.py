@@ -34,15 +34,16 @@ from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 
 
-def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:
+def node_settings(file: Path | None, overrides: Mapping[str, Any], *, recalls_market: bool = True) -> NodeSettings:
     """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and validate the result.
 
-    returns  settings whose `setup` has what was added to them
-    errors   ConfigError that names the source of the invalid value
+    recalls_market   False = ignore the market of the folder's last run, unless the node needs it to open its own ledger
+    returns          settings whose `setup` has what was added to them
+    errors           ConfigError that names the source of the invalid value
     """
     settings = merged_settings(file, overrides)
     chosen = given_keys(file, overrides)
-    setup = _setup_of(settings, chosen)
+    setup = _setup_of(settings, chosen, recalls_market=recalls_market)
     settings = _with_setup(settings, setup)
     if settings.capacity.reserve:
         settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
@@ -55,18 +56,18 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     return settings
 
 
-def node_market(settings: NodeSettings, chosen: Container[str]) -> MarketChoice:
-    return _setup_of(settings, chosen).market
+def node_market(settings: NodeSettings, chosen: Container[str], *, recalls_market: bool = True) -> MarketChoice:
+    return _setup_of(settings, chosen, recalls_market=recalls_market).market
 
 
-def _setup_of(settings: NodeSettings, chosen: Container[str]) -> Setup:
+def _setup_of(settings: NodeSettings, chosen: Container[str], *, recalls_market: bool = True) -> Setup:
     values = dict(flatten(asdict(settings)))
     given = {key: value for key, value in values.items() if key in chosen or key.partition(".")[0] in chosen}
     given |= {key: values[key] for key in (AS_TRAINED, MISS_COST, MISS_WORTH, TARGET) if values[key]}  # also from edited defaults
     listed = [one.engine for one in settings.per_engine()]
     are_fake = all(engine.kind == "fake" and engine.release is None for engine in listed)
     folder, default = Path(settings.data_dir), defaults()["market"]
-    kept = None if "market" in chosen else _stored_market(settings, default)
+    kept = None if "market" in chosen else _stored_market(settings, default, recalls_market=recalls_market)
     founds_network = settings.members.address is not None and "market" not in chosen and not kept
     is_card_required = settings.capacity.as_trained or founds_network
     card = _card_of(settings.policy, is_required=is_card_required) if "policy" in chosen else None
@@ -104,7 +105,7 @@ def _with_setup(settings: NodeSettings, setup: Setup) -> NodeSettings:
         raise ConfigError(f"{AS_TRAINED}: {source}: {error}; set that key yourself") from None
 
 
-def _stored_market(settings: NodeSettings, default: str) -> str | None:
+def _stored_market(settings: NodeSettings, default: str, *, recalls_market: bool) -> str | None:
     """Return the market of the folder's network, card or last run. Only a ledger binds a new invite-only network to the last."""
     folder, is_public = Path(settings.data_dir), settings.members.address is not None
     if os.access(folder / NETWORK_FILE, os.F_OK):
@@ -115,16 +116,19 @@ def _stored_market(settings: NodeSettings, default: str) -> str | None:
         return str(folder / TRAINED_TERMS_FILE)
     last = _last_market(folder, default)
     usual = "wwwserve" if is_before_quotes else default
+    uses_own_ledger = has_ledger and not (settings.join or settings.ledger.url)
+    if not (recalls_market or (uses_own_ledger and _market_of_genesis(folder, usual) != usual)):
+        return usual if has_ledger or is_before_quotes else None
     if last and (has_ledger or is_before_quotes or (last != default and not is_public)):
         try:
             terms = read_terms(last)
         except ConfigError as error:
             text = f"market: {folder} last ran with market={last}, which cannot be read ({error}); restore it, or set `market`"
-            if has_ledger and _market_of_genesis(folder, usual) != usual:
+            if uses_own_ledger and _market_of_genesis(folder, usual) != usual:
                 raise ConfigError(text) from None
             warn_once(text)
         else:
-            opens_ledger = has_ledger and not (settings.join or settings.ledger.url or is_pool(terms))
+            opens_ledger = uses_own_ledger and not is_pool(terms)
             was_guest = opens_ledger and last != usual and _market_of_genesis(folder, last) != last  # of another's ledger
             return usual if was_guest and _market_of_genesis(folder, usual) == usual else last
     if has_ledger:
@@ -135,12 +139,17 @@ def _stored_market(settings: NodeSettings, default: str) -> str | None:
     return usual if is_before_quotes else None
 
 
-def _last_market(folder: Path, default: str) -> str | None:
+def last_settings(folder: Path) -> dict[str, Any] | None:
+    """Return the settings of the last run that differ from the defaults, by section; None if they cannot be read."""
     try:
-        last: str = json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"].get("market", default)
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return {**json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"]}
+    except (OSError, ValueError, LookupError, TypeError):
         return None
-    return last
+
+
+def _last_market(folder: Path, default: str) -> str | None:
+    last = last_settings(folder)
+    return None if last is None else last.get("market", default)
 
 
 def _market_of_genesis(folder: Path, usual: str) -> str | None:

@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import filecmp
+import os
 import re
 import shlex
 import signal
@@ -13,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge import control
-from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, TRAINED_TERMS_FILE, NodeSettings, is_url
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, TRAINED_TERMS_FILE, NodeSettings, is_url, merged_settings
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.state_file import STATE_FILE
 from live_bridge.errors import UserError
@@ -109,7 +110,9 @@ def _settings(args: argparse.Namespace) -> NodeSettings:
     overrides: dict[str, Any] = {key: getattr(args, key) for key in OPTIONS.values() if getattr(args, key) is not None}
     if "time_scale" in overrides:
         overrides["engine.kind"] = "fake"  # a standalone ledger has no engine; only markets of fake engines run faster
-    return node_settings(args.config, overrides | {"advertise": "http://ledger"})  # which only nodes with peers need
+    overrides["advertise"] = "http://ledger"  # which only nodes with peers need
+    has_ledger = os.access(Path(merged_settings(args.config, overrides).data_dir, KEY), os.F_OK)
+    return node_settings(args.config, overrides, recalls_market=has_ledger)
 
 
 async def _serve(args: argparse.Namespace) -> int:

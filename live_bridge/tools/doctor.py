@@ -28,6 +28,7 @@ from live_bridge.config import (
     load_profile,
     load_terms,
 )
+from live_bridge.deployment.last_market import keeps_last_market
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import node_settings
@@ -85,7 +86,8 @@ def run(args: argparse.Namespace) -> int:
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
-        return asyncio.run(examine(node_settings(args.config, given), given_keys(args.config, given)))
+        settings = node_settings(args.config, given, recalls_market=asyncio.run(keeps_last_market(args.config, given)))
+        return asyncio.run(examine(settings, given_keys(args.config, given)))
 
 
 async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
