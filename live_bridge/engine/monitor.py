@@ -351,7 +351,7 @@ class EngineMonitor:
         if attempt.is_served:
             self._end_doubt()
             kind = job.path, self.aliases.get(facts.model, facts.model), facts.stream
-            self._canaries[kind] = self._canaries.pop(kind, None) or self._canary_like(job)
+            self._canaries[kind] = self._canaries.pop(kind, b"") or self._canary_like(job)
             if len(self._canaries) > _MAX_CANARIES:
                 del self._canaries[next(iter(self._canaries))]
 
