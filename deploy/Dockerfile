@@ -21,7 +21,8 @@ RUN ln -s /var/lib/wwwserve/node .live_bridge \
 
 # a number, since Kubernetes cannot verify runAsNonRoot for a name
 USER 1000
-# Docker mounts paths with fewer parts first, so under this name the volume cannot hide what an owner mounts
+# Docker mounts paths with fewer parts first, so under this name the volume cannot hide what an owner mounts.
+# A second volume at /var/lib/wwwserve/node would be mounted last, and hide both this one and a mount at .live_bridge.
 VOLUME /wwwserve-data
 EXPOSE 9000
 
