@@ -72,6 +72,8 @@ def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = UNUSE
             values = values | {"make_or_buy": True}
         if _has_default_price_check(values):  # whatever is `unused`, since the folders of stored runs are named without it
             values = {key: value for key, value in values.items() if key != "check_prices"}
+        if values.get("node_limits") == "never":  # likewise; MAPPO has always had a league
+            values = {key: value for key, value in values.items() if key != "node_limits" and (key, value) != ("league", None)}
         return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
     return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
 

@@ -49,7 +49,8 @@ LONG = [example for example in EXAMPLES if example.note[0] in ("not run", "slow"
 
 def shortened(example: Example) -> Example:
     """A tutorial's program that trains for one update."""
-    return example._replace(text=re.sub(r"^(STEPS, RATE = )[\d_]+", r"\g<1>6_144", example.text, flags=re.MULTILINE))
+    text = re.sub(r"^(STEPS, RATE = )[\d_]+", r"\g<1>6_144", example.text, flags=re.MULTILINE)
+    return example._replace(text=re.sub(r"^(EPISODES = )\d+", r"\g<1>2", text, flags=re.MULTILINE))
 
 
 def environment() -> dict[str, str]:

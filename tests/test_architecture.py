@@ -48,7 +48,10 @@ PROGRAMS = {
         f"wwwserve.agents.training.{name}": {"envs"}
         for name in (
             *(f"algorithms.{name}" for name in ("imitation", "independent", "league", "learners", "mappo", "ppo", "quote_search")),
-            *(f"markets.{name}" for name in ("batches", "drawn_markets", "provider_env", "shaped_reward")),
+            *(
+                f"markets.{name}"
+                for name in ("batches", "drawn_markets", "opponents", "provider_env", "provider_vec_env", "shaped_reward")
+            ),
             *(f"reporting.{name}" for name in ("advice", "commands", "curve", "outputs")),
             *("config.run_config", "config.run_settings", "nn.view", "stored.readings", "learning", "quote_stage", "recipes"),
             "exported",

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, Policy, load, load_trained, mix_policies
     from wwwserve.agents.policies.registry import PolicyError
     from wwwserve.agents.training.markets.provider_env import ProviderEnv
+    from wwwserve.agents.training.markets.provider_vec_env import ProviderVecEnv
     from wwwserve.agents.training.run import RunConfig, train
     from wwwserve.conf import ConfigError
     from wwwserve.conf.compose import configure
@@ -42,6 +43,7 @@ _MODULES = {
     "agents.policies.policy": ["ConstantPolicy", "LoadedPolicy", "Policy", "load", "load_trained", "mix_policies"],
     "agents.policies.registry": ["PolicyError"],
     "agents.training.markets.provider_env": ["ProviderEnv"],
+    "agents.training.markets.provider_vec_env": ["ProviderVecEnv"],
     "agents.training.run": ["RunConfig", "train"],
     "conf": ["ConfigError"],
     "conf.compose": ["configure"],

@@ -23,6 +23,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.stored.former_defaults import undoing_overrides
+from wwwserve.agents.training.stored.self_play import self_play_overrides
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
@@ -116,12 +117,15 @@ class StoredTable:
         """Return the settings and the overrides with which a learner continues in the task of this name."""
         task, folder = self.tasks[name], self.folder / name
         stored = list(folder.glob(f"{file_name(learner)}.seed_*.json"))
-        undoing = undoing_overrides(run)
-        if undoing and (_was_trained_with([*undoing, *overrides], task, stored) if stored else self._began_with_former_defaults):
+        for generation, undoing in enumerate(_undoings(run)):
+            is_former = _was_trained_with([*undoing, *overrides], task, stored) if stored else generation == self._generation
+            if not (undoing and is_former):
+                continue
             way_out = "for today's defaults, set output=FOLDER"
             warn_once(f"{folder}: {learner} continues with {' '.join(undoing)}, as the table began; {way_out}")
             overrides = (*undoing, *overrides)
             run = configure(RunConfig, overrides)
+            break
         if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
             warn_of_former_lengths(folder)
             overrides = (*overrides, FORMER_LENGTHS)
@@ -129,17 +133,23 @@ class StoredTable:
         return run, overrides
 
     @cached_property
-    def _began_with_former_defaults(self) -> bool:
-        """Whether a stored training of any task went without a default that its command gives today."""
+    def _generation(self) -> int | None:
+        """The index into `_undoings` of the defaults that a stored training went without, although its command gives them today."""
         for name, task in self.tasks.items():
             for path in sorted((self.folder / name).glob("*.seed_0.json")):
                 with suppress(ConfigError):  # its files may be gone
                     entry = read_entry(path)
                     overrides = shlex.split(entry.get("command", ""))[2:]
-                    undoing = undoing_overrides(configure(RunConfig, overrides))
-                    if undoing and _was_trained_with([*undoing, *overrides], replace(task, episodes=len(entry["welfare"])), [path]):
-                        return True
-        return False
+                    played = replace(task, episodes=len(entry["welfare"]))
+                    for generation, undoing in enumerate(_undoings(configure(RunConfig, overrides))):
+                        if undoing and _was_trained_with([*undoing, *overrides], played, [path]):
+                            return generation
+        return None
+
+
+def _undoings(run: RunConfig) -> tuple[list[str], list[str]]:
+    """Return the overrides that give the defaults of 0.16.0, and those of 0.11.0."""
+    return self_play_overrides(run), self_play_overrides(run) + undoing_overrides(run)
 
 
 def _was_trained_with(overrides: Sequence[str], task: Task, paths: Iterable[Path]) -> bool:

@@ -180,6 +180,10 @@ class MeritOrder(Autoscaler):
     band: float = 2.0  # a running engine stops only at a load this factor lower
     fast_share: float = 0.59  # weight of the demand over 30 s against that over 150 s
 
+    def set_clock(self, now_s: Array) -> None:
+        """Give each row of the next `act` the time of its own episode, which is all that this rule remembers."""
+        vars(self)["_now_s"] = now_s
+
     def runs(self, observation: Array) -> Array:
         fast, slow = (unsquash(observation[:, entry], 0.7) for entry in (AT.load_cheaper, AT.slow_load_cheaper))
         threshold = np.where(observation[:, AT.committed] > 0.0, self.target / self.band, self.target)

@@ -33,6 +33,7 @@ from wwwserve.market.quote_function import Kind
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.report.summary import Comparison
     from wwwserve.agents.training.reporting.assessment import Assessment
+    from wwwserve.agents.training.reporting.baselines import Baselines
     from wwwserve.agents.training.result import Result
     from wwwserve.envs.mixture import TrainingBatch
 
@@ -141,10 +142,10 @@ class ServedRecipe(Recipe):
         given = self.simulations(self.run.market, self.run.mixture if settings.mixture is None else settings.mixture)
         return [replace(one, env=windows_of(one.env, _QUOTE_WINDOW_S)) for one in given]
 
-    def assess(self, result: "Result", verdict: "Comparison | None", tracker: Tracker) -> "Assessment":
+    def assess(self, result: "Result", verdict: "Comparison | None", baselines: "Baselines", tracker: Tracker) -> "Assessment":
         from wwwserve.agents.training.reporting.assessment import assess_policy
 
-        return assess_policy(self.run, result, verdict, tracker)
+        return assess_policy(self.run, result, verdict, baselines, tracker)
 
 
 @dataclass(frozen=True)
@@ -185,6 +186,30 @@ class PolicyRecipe(ServedRecipe):
     """The default: trains a policy in `env` and the scenarios of `mixture`."""
 
     agents: Learner
+
+    def check(self) -> None:
+        super().check()
+        run, agents = self.run, self.agents
+        if not isinstance(agents, SB3Learner):
+            return
+        others: dict[str, object] = {
+            f"agents={agents.name}": agents.name not in {"ppo", "maskable_ppo"},
+            "agents.independent": agents.independent,
+            "drawn_markets": run.drawn_markets,
+            "env.front_door": run.env.front_door,
+        }
+        if agents.league:
+            refuse_conflicts(others, "does not work beside agents.league; remove it, or set agents.league=null")
+        if agents.node_limits != "never":
+            others |= {"env.buyers": run.env.buyers, "market.payment=null": not run.market.payment}
+            refuse_conflicts(others, "does not work beside agents.node_limits; remove it, or set agents.node_limits=never")
+
+    def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
+        """A policy that is trained for a node's limits gets its quote under them."""
+        from wwwserve.agents.training.markets.batches import under_node_limits
+
+        given = super().quote_simulations(settings)
+        return given if getattr(self.agents, "node_limits", "never") == "never" else [*map(under_node_limits, given)]
 
     def unused_settings(self) -> Iterator[Unused]:
         run, agents = self.run, self.agents
@@ -325,7 +350,7 @@ class FineTuningRecipe(PolicyRecipe):
         scale = (dollars_per_s != 0.0).sum() / rent if rent else 1.0
         return replace(self.agents, reward_scale=self.agents.reward_scale * scale)
 
-    def assess(self, result: "Result", verdict: "Comparison | None", tracker: Tracker) -> "Assessment":
+    def assess(self, result: "Result", verdict: "Comparison | None", baselines: "Baselines", tracker: Tracker) -> "Assessment":
         from wwwserve.agents.training.reporting.assessment import assess_fine_tuning
 
         return assess_fine_tuning(self.run, self.settings, result, tracker)

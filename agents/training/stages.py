@@ -13,7 +13,7 @@ from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Fixed, Learner, ReserveLearner
 from wwwserve.agents.training.recipes import ExportedRecipe, PolicyRecipe, ReserveRecipe, ServedRecipe, recipe_of
 from wwwserve.agents.training.reporting.assessment import assess, play_verdict
-from wwwserve.agents.training.reporting.baselines import Evaluate, evaluating_baselines
+from wwwserve.agents.training.reporting.baselines import Baselines, evaluating_baselines
 from wwwserve.agents.training.reporting.outputs import publish, report, report_scores
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
@@ -82,10 +82,10 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     batch = recipe.batch(start.seed, available_cpus())
     settings = start.with_time_left(recipe.learner_settings(batch))
 
-    with evaluating_baselines(run) as evaluate:
+    with evaluating_baselines(run) as baselines:
         trained, quote = learn(recipe, settings, batch, tracker, seed=start.seed, **start.options)
         policy = export_policy(run, trained, quote, tracker, folder=folder, command=start.command)
-        return _evaluate_policy(recipe, start, tracker, evaluate, began_cpu_s, policy, trained.steps, trained.wall_s)
+        return _evaluate_policy(recipe, start, tracker, baselines, began_cpu_s, policy, trained.steps, trained.wall_s)
 
 
 def prepare_policy(recipe: ExportedRecipe, start: Start, tracker: Tracker) -> Result:
@@ -94,15 +94,15 @@ def prepare_policy(recipe: ExportedRecipe, start: Start, tracker: Tracker) -> Re
 
     began_cpu_s = time.process_time()
     policy, steps, wall_s = prepare_export(recipe, tracker, start.folder, start.resumed, start.command)
-    with evaluating_baselines(start.run) as evaluate:
-        return _evaluate_policy(recipe, start, tracker, evaluate, began_cpu_s, policy, steps, wall_s)
+    with evaluating_baselines(start.run) as baselines:
+        return _evaluate_policy(recipe, start, tracker, baselines, began_cpu_s, policy, steps, wall_s)
 
 
 def _evaluate_policy(
     recipe: ServedRecipe,
     start: Start,
     tracker: Tracker,
-    evaluate: Evaluate,
+    baselines: Baselines,
     began_cpu_s: float,
     policy: Path,
     steps: int,
@@ -111,12 +111,12 @@ def _evaluate_policy(
     """Score an exported policy, complete its card, report, and say how to serve it."""
     run, folder = start.run, start.folder
     subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
-    evaluation, behaviour = evaluate(subject)
+    evaluation, behaviour = baselines.evaluate(subject)
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
-    verdict = play_verdict(run, result, began_cpu_s)
+    verdict = play_verdict(run, result, baselines, began_cpu_s)
     scores = report_scores(run, subject, result, tracker, verdict)
     try:
-        assessment = recipe.assess(result, verdict, tracker)
+        assessment = recipe.assess(result, verdict, baselines, tracker)
         scores |= assessment.metrics
     finally:
         tracker.log(scores, steps)  # in one call: programs read the scores from the last row of metrics.csv
@@ -131,8 +131,8 @@ def _evaluate_baseline(run: RunConfig, folder: Path, tracker: Tracker) -> Result
         subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
     else:
         subject = load(run.agents.name, seed=run.eval_first_seed)
-    with evaluating_baselines(run) as evaluate:
-        evaluation, behaviour = evaluate(subject)
+    with evaluating_baselines(run) as baselines:
+        evaluation, behaviour = baselines.evaluate(subject)
     result = Result(run.title, folder, None, 0, 0.0, subject.name, evaluation, run.scored_metric)
     tracker.log(report_scores(run, subject, result, tracker), result.agent_steps)
     report(run, result, assess(run, result), behaviour, tracker)

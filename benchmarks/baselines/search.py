@@ -1,6 +1,7 @@
-"""An evolution strategy for positive settings under a noisy score."""
+"""Searches under a noisy score: an evolution strategy for positive settings, and a tournament of constant actions."""
 
 from collections.abc import Callable, Mapping
+from itertools import product
 
 import numpy as np
 
@@ -9,6 +10,19 @@ CANDIDATES, PARENTS = 12, 5
 """In each generation."""
 FIRST_SIGMA, LAST_SIGMA = 0.45, 0.15
 """Of the logarithm of each setting."""
+LEVELS = (0, 2, 4), (0, 1, 2, 4), (0, 2, 4), range(5)
+"""Of accept, forward, commit and price."""
+ROUNDS = (6, 24), (32, 6), (128, 1)
+"""The episodes of each round among constants, and how many remain after it."""
+
+
+def best_constant(score: Callable[[str, int, int], float], *, is_quick: bool) -> str:
+    """Maximise `score(policy, episodes, round)`. Each round should have new episodes."""
+    constants = [f"constant:{'-'.join(map(str, levels))}" for levels in product(*LEVELS)][-2 if is_quick else 0 :]
+    for draw, (episodes, kept) in enumerate(ROUNDS):
+        scores = {name: score(name, 2 if is_quick else episodes, draw) for name in constants}
+        constants = sorted(scores, key=scores.__getitem__, reverse=True)[:kept]
+    return constants[0]
 
 
 def evolve(start: Settings, score: Callable[[Settings, int], float], generations: int) -> Settings:

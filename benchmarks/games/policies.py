@@ -1,10 +1,11 @@
-"""Trains the study's policies with the defaults of `train.py`, but with the formula for quotes."""
+"""Trains the study's policies with `train.py` in self-play, and with the formula for quotes."""
 
 from pathlib import Path
 from typing import Any
 
 from wwwserve import RunConfig, configure, train
 from wwwserve.agents.policies.registry import read_card
+from wwwserve.agents.training.stored.self_play import SELF_PLAY_OVERRIDES
 
 MARKETS = {"dispatch": "wwwserve", "open": "open"}
 """By game."""
@@ -18,7 +19,7 @@ def policy_folder(game: str, seed: int) -> Path:
 def run_config(game: str, seed: int = 0) -> RunConfig:
     output = f"output={FOLDER}", f"name={policy_folder(game, seed).name}"
     short_report = "tracking=none", "curve_seeds=0", "eval_seeds=2"
-    formula = ["quote_search.share=0"] if game == "open" else []
+    formula = ["quote_search.share=0", *SELF_PLAY_OVERRIDES] if game == "open" else []
     return configure(RunConfig, [f"market={MARKETS[game]}", f"seed={seed}", *formula, *output, *short_report])
 
 

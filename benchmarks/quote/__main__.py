@@ -1,4 +1,4 @@
-"""Scores the default training, the shipped router and their controls on the same episodes. Rows are cached in runs/quote."""
+"""Scores PPO in self-play, the shipped router and their controls on the same episodes. Rows are cached in runs/quote."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
@@ -22,6 +22,7 @@ from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.git_info import source
 from wwwserve.agents.training.algorithms import quote_search
 from wwwserve.agents.training.config.settings import Learner
+from wwwserve.agents.training.stored.self_play import self_play_overrides
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -51,9 +52,13 @@ def both_quotes(name: str, episodes: int, slowdown: float = 1.0) -> Row:
     return {"learned": play(loaded(name), episodes, slowdown), "formula": play(loaded(name, QuoteFunction()), episodes, slowdown)}
 
 
+def in_self_play(*overrides: str) -> RunConfig:
+    return configure(RunConfig, [*self_play_overrides(configure(RunConfig, overrides)), *overrides])
+
+
 def training(episodes: int, *overrides: str) -> Row:
     """Train with a short report."""
-    run = configure(RunConfig, [*overrides, "tracking=none"])
+    run = in_self_play(*overrides, "tracking=none")
     began_s = process_time()
     policy = train(replace(run, curve_seeds=0, eval_seeds=2), FOLDER / "-".join(overrides)).policy
     assert policy is not None
@@ -61,8 +66,8 @@ def training(episodes: int, *overrides: str) -> Row:
 
 
 def central_rule(episodes: int, *overrides: str) -> Row:
-    """Search a quote for the rule, with the settings and the budget of the default training."""
-    run = configure(RunConfig, overrides)
+    """Search a quote for the rule, with the settings and the budget of PPO in self-play."""
+    run = in_self_play(*overrides)
     assert run.quote_search and run.quote_search.share and isinstance(run.agents, Learner)
     [market] = quote_search.paired_markets([default_market()], run.quote_search.pairs, available_cpus())
     rule = load(CENTRAL_RULE)

@@ -36,7 +36,7 @@ def headline(results: Found) -> str:
     rule = metrics_of(results, NODE_RULE, "formula")
     pairs = {
         ROUTER: f"**shipped `{ROUTER}`**",
-        "ppo": "**PPO** (`make train`)",
+        "ppo": "**PPO** in self-play",
         CENTRAL_RULE: f"best central rule, `{CENTRAL_RULE}`",
     }
     entries = [(name, label, quote) for name, label in pairs.items() for quote in ("learned", "formula")]

@@ -3,7 +3,7 @@ name: open
 report: elastic
 seeds: 5
 learners:
-  ppo: [agents=ppo, quote_search.share=0]
+  ppo: [agents=ppo, quote_search.share=0, agents.steps=3000000, agents.ent_coef=0.003, agents.league=null, agents.node_limits=never]  # self-play
 policies: [ppo_provider, ppo_provider_v4, pricing_autoscaler, tuned_pricing_rule, pricing_rule, always_on, hpa, least_requests, paper, random, "constant:4-1-4"]  # the last is the best at the flat price
 tasks:
   default:

@@ -1,7 +1,7 @@
 """What a learner may ask of a batch, and the batch that joins several scenarios."""
 
 from collections.abc import Sequence
-from itertools import accumulate
+from itertools import accumulate, repeat
 from typing import Any, Protocol
 
 import numpy as np
@@ -36,8 +36,11 @@ class TrainingBatch(Protocol):
 class Mixture:
     """A TrainingBatch whose networks hold the providers of several batches, which have the same networks and episode length."""
 
-    def __init__(self, batches: Sequence[BatchedMarket]) -> None:
-        self.batches = batches
+    _seed_offsets: Sequence[int] = ()
+
+    def __init__(self, batches: Sequence[BatchedMarket], seed_offsets: Sequence[int] = ()) -> None:
+        """`seed_offsets` give batches of the same scenario different episodes."""
+        self.batches, self._seed_offsets = batches, seed_offsets
         *self.bounds, self.providers = accumulate(batch.providers for batch in batches)
 
     def __getattr__(self, name: str) -> Any:
@@ -48,8 +51,8 @@ class Mixture:
         raise AttributeError(name)
 
     def reset(self, seed: int | None = None) -> None:
-        for batch in self.batches:
-            batch.reset(seed)
+        for batch, offset in zip(self.batches, self._seed_offsets or repeat(0), strict=False):
+            batch.reset(None if seed is None else seed + offset)
 
     def step(self, actions: NDArray[np.int64]) -> None:
         for batch, own in zip(self.batches, np.split(actions, self.bounds, axis=1), strict=True):
@@ -62,6 +65,7 @@ class Mixture:
 
 def markets_of(batch: TrainingBatch | None) -> Sequence[BatchedMarket]:
     """Return the market of each scenario; none if the batch has no fixed scenarios."""
+    batch = getattr(batch, "whole", batch)  # of which a learner sees some seats
     if isinstance(batch, Mixture):
         return batch.batches
     return [batch] if isinstance(batch, BatchedMarket) else []

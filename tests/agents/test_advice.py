@@ -11,7 +11,7 @@ from live_bridge.deployment.setup import node_settings
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.evaluation.served import Deployment, ServedResult, control, play_served
 from wwwserve.agents.policies.registry import OPEN_POLICY
-from wwwserve.agents.training.reporting.advice import THIS_POLICY, advise_fine_tuning, rejection_reason
+from wwwserve.agents.training.reporting.advice import THIS_POLICY, _advise_make_or_buy, advise_fine_tuning, rejection_reason
 from wwwserve.conf import parse_value, read_yaml
 
 
@@ -53,6 +53,16 @@ def test_an_equal_policy_is_rarely_advised(episodes):
     trials = np.random.default_rng(0).normal(size=(2000, 2, episodes, 1))
     pairs = ([ServedResult(None, ones, ones, rewards, ones[:, None]) for rewards in trial] for trial in trials)
     assert np.mean([not rejection_reason(*pair, 0.99) for pair in pairs]) <= 0.035  # a run tries two candidates
+
+
+@pytest.mark.parametrize(("first", "confirmed", "keeps"), [(57, 14, False), (57, 57, True), (-20, 57, False)])
+def test_the_make_or_buy_limit_stays_only_for_a_loss_that_new_episodes_confirm(first, confirmed, keeps, monkeypatch):
+    def play(_, owner, episodes, *__, **___):
+        gain = {64: first, 512: confirmed}[episodes] + 170.0 * np.resize([1, -1], episodes)
+        return ServedResult(owner, None, None, owner.make_or_buy * gain[:, None], None)
+
+    monkeypatch.setattr("wwwserve.agents.training.reporting.advice.play_served", play)
+    assert _advise_make_or_buy(configure(RunConfig, []), Deployment("", "mine"), 64)[0] is keeps
 
 
 def test_keep_limits_trains_under_the_limits_of_the_scenario():

@@ -8,12 +8,15 @@ import numpy as np
 import pytest
 import torch
 from fake_batch import FakeBatch
-from learners import LEAGUE, MAPPO, ROWS, Notes, train
+from learners import LEAGUE, MAPPO, ROWS, Notes, same, train, weights
+from stable_baselines3 import PPO
 
-from wwwserve import ProviderEnv, Simulation, load, scenario, terms
-from wwwserve.agents.policies.rules import specialist
+from wwwserve import ProviderEnv, ProviderVecEnv, RunConfig, Simulation, configure, export, load, scenario, terms
+from wwwserve.agents.policies.autoscalers import TunedPricingRule
+from wwwserve.agents.policies.rules import specialist, within_mask
 from wwwserve.agents.training.algorithms.imitation import imitate
 from wwwserve.agents.training.algorithms.league import NOBODY, League
+from wwwserve.agents.training.algorithms.learners import learner_of
 from wwwserve.agents.training.algorithms.loop import TrainingLoop, read_checkpoint, restore
 from wwwserve.agents.training.algorithms.mappo import Actor, Batches, MappoAlgorithm
 from wwwserve.agents.training.config.settings import Imitation
@@ -171,6 +174,105 @@ def test_the_reward_that_is_logged_is_the_learners_own(tmp_path: Path) -> None:
     taken = np.stack(batch.taken)
     assert (taken == 0).all(axis=-1).any(axis=2).all()  # an opponent in each network
     assert 0.1 < notes.rows[0][1]["train/reward_mean"] < 0.3
+
+
+def open_market(**arguments):
+    env = replace(scenario("tiny"), decision_interval_s=10)
+    return Simulation(env=env, market=terms("open")).batch(**{"networks": 3, "stagger": True} | arguments)
+
+
+class Clock:
+    """Asks the highest markup from its third decision on."""
+
+    observation_version = 5
+
+    def reset(self, decision_interval_s):
+        self.steps = 0
+
+    def act(self, observation, mask):
+        self.steps += 1
+        return within_mask(np.tile([4, 1, 4, 4 * (self.steps > 2)], (len(mask), 1)), mask)
+
+
+def levels_by_step(env, steps):
+    """Return each network's step of its episode, and the levels that the market gets."""
+    batch, taken = env.batch.whole, []
+    step = batch.step
+    batch.step = lambda levels: (taken.append((batch.steps_taken(), levels.copy(), batch.masks.copy())), step(levels))
+    env.reset()
+    for _ in range(steps):
+        env.step(np.tile([4, 1, 4, 1], (env.num_envs, 1)))
+    return (np.stack(column) for column in zip(*taken, strict=True))
+
+
+@pytest.mark.parametrize("others", [Clock, Clock()])
+def test_each_episode_of_each_network_has_its_own_opponent(others):
+    env = ProviderVecEnv(open_market(), others, providers=[1])
+    times, levels, _ = levels_by_step(env, 14)
+    assert env.num_envs == 3 and len({tuple(row) for row in times.T}) == 3
+    assert (levels[..., 0, 3] == 4 * (times >= 2)).all() and (levels[..., 1, 3] == 1).all()
+
+
+def test_a_shared_rule_warms_up_in_each_episode():
+    rule = TunedPricingRule(target=100.0, least=0.0)  # it releases whenever it may
+    times, levels, masks = levels_by_step(ProviderVecEnv(open_market(), rule), 14)
+    releases = ((levels[..., 1:, 2] == 0) & (masks[..., 1:, 14] == 1)).any(axis=2)
+    assert releases[times == 4].any() and not releases[times < 4].any()
+
+
+def test_each_episode_draws_one_policy_of_a_pool_with_its_quote_and_a_seed_repeats_the_draws():
+    env = ProviderVecEnv(open_market(networks=8), ["constant:4-1-4-0", "ppo_router:x-x-x-4"])
+
+    def draws(seed):
+        env.seed(seed)
+        prices = [*levels_by_step(env, 1)][1][0, :, 1, 3]
+        return prices.tolist(), env.batch.whole.world.quoter["is_learned"].reshape(8, -1)
+
+    env.batch.whole.stagger = False
+    prices, has_quote = draws(1)
+    assert set(prices) == {0, 4} and prices == draws(1)[0] != draws(2)[0]
+    prices, has_quote = draws(1)
+    assert (has_quote[:, 1] == np.equal(prices, 4)).all() and not has_quote[:, 0].any()
+
+
+@pytest.mark.parametrize(
+    ("others", "providers", "words"),
+    [("random", [0, 0], "different"), ("random", [9], "indices"), ([], [0], "name a policy"), ("central", [0], "all providers")],
+)
+def test_seats_that_cannot_be_played_are_refused(others, providers, words):
+    with pytest.raises(ValueError, match=words):
+        ProviderVecEnv(open_market(), others, providers)
+
+
+@pytest.mark.long
+def test_a_response_is_exported_without_a_warning_and_with_the_terms_of_its_market(tmp_path):
+    model = PPO("MlpPolicy", ProviderVecEnv(open_market(), "tuned_pricing_rule", heads=["price"]), n_steps=8, batch_size=24)
+    action = load(export(model.learn(24), tmp_path / "response")).policy.card["action"]
+    assert (action["interval_s"], action["heads"]) == (10, ["price"])
+
+
+@pytest.mark.parametrize("name", ["ppo", "maskable_ppo"])
+def test_ppo_learns_nothing_from_the_seats_of_opponents_and_keeps_its_past_selves(name, tmp_path):
+    class Windfall(FakeBatch):
+        def step(self, actions):
+            super().step(actions)
+            self.rewards[self.pinned] += self.windfall
+
+    only = replace(ALWAYS, pool=("paper",))
+    plain, rich = (train(tmp_path, name, Windfall(windfall=gift), league=only) for gift in (0.0, 1e4))
+    assert same(weights(plain), weights(rich))
+    assert len(read_checkpoint(tmp_path).states["league_0"]["snapshots"]) == 2
+
+
+@pytest.mark.long
+def test_a_league_seats_opponents_in_each_scenario_of_a_mixture(tmp_path):
+    league = "agents.league={pool:[paper],networks:1}"
+    run = configure(RunConfig, ["env=tiny", "mixture=[tiny]", league, "agents.networks=2", "agents.steps=1"])
+    batch = run.training_batch(0, 1)
+    learner_of(run.agents)(batch, run.agents, Notes(), seed=0, folder=tmp_path)
+    for market in batch.batches:
+        opponents = market.world.node["paper_rules"].reshape(2, -1).sum(axis=1)
+        assert ((opponents > 0) & (opponents < market.providers)).all()
 
 
 @pytest.mark.parametrize("name", ["pricing_rule", "merit_order", "tuned_autoscaler"])

@@ -3,12 +3,15 @@
 import gymnasium
 import numpy as np
 import pytest
+import torch
 from gymnasium.utils.env_checker import check_env
 from stable_baselines3 import PPO
 from stable_baselines3.common.env_checker import check_env as check_for_sb3
 
 import wwwserve
+from wwwserve import ProviderEnv, export
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.rules import within_mask
 
 
 def test_it_is_what_gymnasium_and_stable_baselines_expect() -> None:
@@ -92,3 +95,47 @@ def test_others_that_cannot_play_get_a_warning_and_fail_only_at_the_next_seed(ot
     env.reset()
     with pytest.raises((ValueError, TypeError)):
         env.reset(seed=0)
+
+
+class Counter:
+    observation_version = 5
+
+    def reset(self, decision_interval_s):
+        self.steps = 0
+
+    def act(self, observation, mask):
+        self.steps += 1
+        return within_mask(np.tile([4, 1, 4, 2], (len(mask), 1)), mask)
+
+
+def test_an_object_plays_one_episode_at_a_time_and_other_environments_get_a_copy(caplog):
+    others = Counter()
+    envs = [ProviderEnv("tiny", market="open", others=others, max_cycles=3) for _ in range(2)]
+    for seed, env in enumerate(envs):
+        env.reset(seed=seed)
+    for env in envs * 2:
+        env.step(np.array([4, 1, 4, 2]))
+    assert others.steps == 2 and "is copied for each episode" in caplog.text
+    envs[0].close()
+    envs[1].reset()
+    assert others.steps == 0
+
+
+@pytest.mark.long
+def test_a_folder_that_is_exported_again_plays_from_the_next_episode_on(tmp_path):
+    def markup_of_peers(source):
+        export(source, tmp_path / "latest")
+        env.reset()
+        for _ in range(5):
+            env.step(np.array([4, 1, 4, 2]))
+        return env.market.batch.trade()["markup"][0, 1]
+
+    def asking(level):
+        network = torch.nn.Linear(106, 20)
+        network.weight.data.zero_()
+        network.bias.data.fill_(-20)[[4, 6, 14, 15 + level]] = 20
+        return network
+
+    env = ProviderEnv("tiny", market="open", others=export(asking(2), tmp_path / "latest"))
+    env.reset(seed=0)
+    assert markup_of_peers(asking(4)) > 2 > markup_of_peers(asking(0))

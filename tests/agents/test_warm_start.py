@@ -11,6 +11,7 @@ from learners import MAPPO, ORIGIN, train
 from wwwserve.agents.policies.export import export
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import PolicyError
+from wwwserve.agents.policies.selection_layers import PartlyFixedHeads
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.agents.training.algorithms.warm_start import put_start
@@ -103,3 +104,20 @@ def test_a_network_of_another_trainer_is_found_in_a_run_and_gives_its_sizes(tmp_
     put_start(settings, actor.hidden, actor.heads)
     rows = torch.rand(5, 106)
     torch.testing.assert_close(actor(rows), network(rows))
+
+
+@pytest.mark.parametrize(("fixed", "suffix"), [({"accept": 2, "forward": 3}, ""), (None, ":2-3-x"), ({"accept": 2}, ":x-3-x")])
+def test_heads_that_the_start_holds_begin_at_its_levels(fixed, suffix, tmp_path):
+    network = torch.nn.Sequential(torch.nn.Linear(73, 8), torch.nn.Tanh(), torch.nn.Linear(8, 15 - 5 * len(fixed or ())))
+    folder = export(network, tmp_path / "expert", fixed_levels=fixed)
+    actor, rows = Actor((8,)), torch.rand(5, 73)
+    put_start(replace(MAPPO, warm_start=f"{folder}{suffix}", hidden=(8,)), actor.hidden, actor.heads)
+    chances = actor(rows).reshape(5, 3, 5).softmax(-1)
+    assert (chances[:, [0, 1], [2, 3]] > 0.98).all()
+    torch.testing.assert_close(chances[:, 2], network(rows)[:, -5:].softmax(-1))
+
+
+def test_a_run_that_fixes_a_head_at_another_level_than_its_start_is_told(start, caplog):
+    actor = Actor((16, 16))
+    put_start(replace(MAPPO, warm_start=f"{start[1]}:2-x-x"), actor.hidden, PartlyFixedHeads(actor.heads, {"accept": 4}))
+    assert "set agents.fixed_levels.accept=2" in caplog.text

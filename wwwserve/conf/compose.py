@@ -72,6 +72,20 @@ def _learns_quote(values: DictConfig) -> bool:
     return _is_elastic(values) and _providers_trade(values) and searches
 
 
+def _trains_among_rivals(values: DictConfig) -> bool:
+    """Whether selfish PPO learns from scratch to trade in one scenario of generated demand."""
+    others = "env.recorded", "mixture", "finetune", "agents.warm_start"
+    is_selfish = _is_zero(values, "agents.peer_weight") and _is_zero(values, "env.reward.team_share")
+    is_ppo = OmegaConf.select(values, "agents.name") != "exported" and _learns_quote(values)
+    return is_ppo and is_selfish and not any(OmegaConf.select(values, key) not in (None, NONE, [], "") for key in others)
+
+
+def _select_node_limits(*, _root_: DictConfig) -> str:
+    """Resolve ${node_limits:}. A scenario's own limits apply to all markets."""
+    has_limits = OmegaConf.select(_root_, "env.limits.as_trained") or not _is_zero(_root_, "env.limits.target_attainment")
+    return "half" if _trains_among_rivals(_root_) and not has_limits else "never"
+
+
 def _select_heads(*, _root_: DictConfig) -> list[str] | None:
     """Resolve ${learned_heads:}. Cooperating sellers that set their prices form a cartel."""
     cooperates = _providers_trade(_root_) and not _is_zero(_root_, "agents.peer_weight")
@@ -82,24 +96,42 @@ def _select_heads(*, _root_: DictConfig) -> list[str] | None:
 
 
 def derived_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what ${learns_quote:1,null} and ${learned_heads:} give beside these settings, by key."""
+    """Return by key what the resolvers of _DERIVED give beside these settings: a value, or whether the default applies."""
     values = OmegaConf.create(dict(settings))
     heads = _select_heads(_root_=values)
-    return {"quote_search.share": 1.0 if _learns_quote(values) else None, "agents.heads": tuple(heads) if heads else None}
+    return {
+        **dict.fromkeys(("agents.steps", "agents.ent_coef", "agents.league"), _trains_among_rivals(values)),
+        "agents.node_limits": _select_node_limits(_root_=values) != "never",
+        "quote_search.share": 1.0 if _learns_quote(values) else None,
+        "agents.heads": tuple(heads) if heads else None,
+    }
+
+
+_DERIVED = {
+    **dict.fromkeys(("agents.steps", "agents.ent_coef", "agents.league"), ("${among_rivals:", _trains_among_rivals)),
+    "agents.node_limits": ("${node_limits:}", lambda values: values.agents.node_limits != "never"),
+    "quote_search.share": ("${learns_quote:1,null}", lambda values: values.quote_search.share),
+    "agents.heads": ("${learned_heads:}", lambda values: values.agents.heads),
+}
+"""By key, the text of a default that follows from other settings, and whether it applies."""
 
 
 def derived_keys(values: DictConfig) -> list[str]:
-    """Return the keys to which those two resolvers give a value."""
+    """Return the keys that nobody has set, and to which those resolvers give a value."""
     written = OmegaConf.to_container(values)
     assert isinstance(written, dict)
-    defaults = ("quote_search", "share", "${learns_quote:1,null}"), ("agents", "heads", "${learned_heads:}")
-    return [
-        f"{group}.{name}"
-        for group, name, text in defaults
-        if isinstance(written.get(group), dict) and written[group].get(name) == text and values[group][name]
-    ]
+    keys = []
+    for key, (text, applies) in _DERIVED.items():
+        group, name = key.split(".")
+        if isinstance(written.get(group), dict) and text in str(written[group].get(name)) and applies(values):
+            keys.append(key)
+    return keys
 
 
+OmegaConf.register_new_resolver(
+    "among_rivals", lambda yes, no, *, _root_: yes if _trains_among_rivals(_root_) else no, replace=True
+)
+OmegaConf.register_new_resolver("node_limits", _select_node_limits, replace=True)
 OmegaConf.register_new_resolver("learned_heads", _select_heads, replace=True)
 OmegaConf.register_new_resolver("learns_quote", lambda yes, no, *, _root_: yes if _learns_quote(_root_) else no, replace=True)
 OmegaConf.register_new_resolver("goal", _select_by_goal, replace=True)

@@ -1,7 +1,7 @@
 """Trains one policy for all providers with Stable-Baselines3's PPO or sb3-contrib's MaskablePPO and RecurrentPPO."""
 
 import sys
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
 from typing import Any, Unpack, cast
 
@@ -27,9 +27,11 @@ from wwwserve.agents.policies.actors import Actor
 from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.algorithms.advantages import refined
 from wwwserve.agents.training.algorithms.imitation import imitate
-from wwwserve.agents.training.algorithms.loop import LoopOptions, Trained, TrainingLoop, minibatch_rows
+from wwwserve.agents.training.algorithms.league import League
+from wwwserve.agents.training.algorithms.loop import LoopOptions, Part, Trained, TrainingLoop, minibatch_rows
 from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.agents.training.config.settings import RecurrentLearner, ReserveLearner, SB3Learner
+from wwwserve.agents.training.markets.opponents import SeatedBatch
 from wwwserve.agents.training.nn.levels import LevelsDistribution
 from wwwserve.agents.training.nn.tanh import ACTIVATIONS
 from wwwserve.agents.training.nn.view import View, check_own_network
@@ -55,8 +57,20 @@ def learn(vec_env: VecEnv, settings: SB3Learner, tracker: Tracker, *, seed: int,
     check_exportable(model, settings)
     if not options.get("resumed"):
         start_actor(model, vec_env, settings, seed)
+    leagues = _seat_leagues(vec_env, settings, Actor(model.policy), seed) if settings.league else []
     with whitened(model.policy, model.policy.optimizer, enabled=settings.whiten):
-        return fit(model, LoopCallback(), settings, tracker, **options)
+        return fit(model, LoopCallback(leagues), settings, tracker, **options)
+
+
+def _seat_leagues(vec_env: VecEnv, settings: SB3Learner, actor: Actor, seed: int) -> list[League]:
+    """Give each scenario a league. The first reset, which SB3 makes with its seed, seats the opponents."""
+    env = vec_env.unwrapped
+    assert isinstance(env, MarketVecEnv) and settings.league
+    random = torch.Generator().manual_seed(seed)
+    markets: Sequence[TrainingBatch] = markets_of(env.batch)
+    leagues = [League(settings.league, market, actor, random) for market in markets or [env.batch]]
+    env.batch = SeatedBatch(env.batch, leagues)
+    return leagues
 
 
 def fit(
@@ -64,7 +78,9 @@ def fit(
 ) -> Trained:
     """Run SB3's own `learn` inside a TrainingLoop."""
     policy = model.policy
-    with TrainingLoop.of(policy, {"policy": policy, "optimizer": policy.optimizer}, settings, tracker, **options) as loop:
+    parts: dict[str, Part] = {"policy": policy, "optimizer": policy.optimizer}
+    parts |= {f"league_{index}": league for index, league in enumerate(callback.leagues) if league.settings.snapshots}
+    with TrainingLoop.of(policy, parts, settings, tracker, **options) as loop:
         callback.loop = loop
         model.num_timesteps = loop.steps
         try:
@@ -283,6 +299,10 @@ class LoopCallback(BaseCallback):
 
     loop: TrainingLoop
 
+    def __init__(self, leagues: Sequence[League] = ()) -> None:
+        super().__init__()
+        self.leagues = leagues
+
     def _on_step(self) -> bool:
         if self.loop.over:  # the time limit was reached
             return False
@@ -301,6 +321,8 @@ class LoopCallback(BaseCallback):
 
     def _close(self) -> None:
         if self.model.num_timesteps > self.loop.steps and not self.loop.over:
+            for league in self.leagues:
+                league.remember(self.model.num_timesteps)
             self.loop.close(self.model.num_timesteps, self._figures())
 
     def _figures(self) -> dict[str, float]:

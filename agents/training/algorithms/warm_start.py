@@ -1,17 +1,23 @@
 """Loads an exported policy into a learner's actor."""
 
 from collections import OrderedDict
+from collections.abc import Sequence
+from typing import Any
 
 import torch
 
 from wwwserve.agents.policies.export_check import TOLERANCE, gap
 from wwwserve.agents.policies.export_layers import WARM_START_RULE, linear_layers
 from wwwserve.agents.policies.policy import OnnxPolicy
-from wwwserve.agents.policies.registry import PolicyError, folder_of, markups_of
+from wwwserve.agents.policies.registry import PolicyError, find, folder_of, markups_of
 from wwwserve.agents.policies.selection_layers import PartlyFixedHeads
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.market.action import mask_width
+from wwwserve.conf.validation import warn_once
+from wwwserve.market.action import OPEN_ACTION_NAMES, head_sizes, mask_index, mask_width
 from wwwserve.market.observation import SIZE_BY_VERSION
+
+_FIXED_LOGIT = 5.0
+"""It gives a level a probability of 99%."""
 
 
 def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module, view: torch.nn.Module | None = None) -> None:
@@ -62,3 +68,26 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
             f"agents.warm_start: the layers of {policy.name} compute something else in this learner (logits differ by {found:g}); "
             f"{WARM_START_RULE}, and the same agents.entries and agents.observation"
         )
+    _keep_fixed_levels(heads, policy, find(str(settings.warm_start)).levels or ())
+
+
+@torch.no_grad()
+def _keep_fixed_levels(heads: Any, policy: OnnxPolicy, held: Sequence[int]) -> None:
+    """Let heads that the policy has fixed, or that its suffix holds, begin at those levels. They can still learn to leave them."""
+    sizes = head_sizes(len(heads.bias))
+    if len(held) > len(sizes) or any(level >= size for level, size in zip(held, sizes, strict=False)):
+        raise PolicyError(f"agents.warm_start: the suffix must hold levels below {list(sizes)}, got {list(held)}; correct it")
+    suffix = {name: level for name, level in zip(OPEN_ACTION_NAMES, held, strict=False) if level >= 0}
+    fixed_here = getattr(heads, "fixed", {})
+    for name, level in (policy.card["action"].get("fixed_levels", {}) | suffix).items():
+        head = OPEN_ACTION_NAMES.index(name)
+        if name not in fixed_here:
+            rows = slice(mask_index(head, 0), mask_index(head, sizes[head]))
+            heads.weight[rows] = 0.0
+            heads.bias[rows] = -torch.arange(sizes[head])  # where the mask forbids the level, the lowest allowed one is likeliest
+            heads.bias[mask_index(head, level)] = _FIXED_LOGIT
+        elif fixed_here[name] != level:
+            warn_once(
+                f"agents.warm_start: {policy.name} has {name} at level {level}, and this run fixes it at {fixed_here[name]}; "
+                f"to keep it, set agents.fixed_levels.{name}={level}"
+            )

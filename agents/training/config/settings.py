@@ -129,6 +129,24 @@ class Imitation:
 
 
 @dataclass(frozen=True)
+class LeagueSettings:
+    """Opponents in the training: past selves and named policies. The defaults are PPO's; conf/agents/league.yaml has MAPPO's."""
+
+    networks: Share = 0.85
+    opponent_fraction: Share = 0.6
+    self_play_prob: Share = 0.5
+    pool: tuple[str, ...] = (*["tuned_pricing_rule"] * 5, "cartel")
+    snapshots: Annotated[int, Range(0, 1000, "past selves")] = 0
+    snapshot_every: Annotated[int, Range(1, 10**12, "agent-steps")] = 200_000
+
+    def __post_init__(self) -> None:
+        if not self.pool and not self.snapshots:
+            raise ValueError("pool must name a policy where snapshots is 0, got neither, so there are no opponents")
+        for name in self.pool:
+            _check_opponent(name)
+
+
+@dataclass(frozen=True)
 class SB3Learner(Learner):
     """A learner of Stable-Baselines3: actor and critic see one provider's observation."""
 
@@ -139,6 +157,8 @@ class SB3Learner(Learner):
     balance_scenarios: bool = field(default=False, kw_only=True)
     policy_class: str | None = field(default=None, kw_only=True)  # package.module:Class
     independent: bool = field(default=False, kw_only=True)
+    league: LeagueSettings | None = field(default=None, kw_only=True)
+    node_limits: Literal["never", "half", "always"] = field(default="never", kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -163,24 +183,6 @@ class RecurrentLearner(SB3Learner):
         if self.imitation is not None:
             raise ValueError(f"imitation must be null for recurrent_ppo, got {self.imitation}")
         super().__post_init__()
-
-
-@dataclass(frozen=True)
-class LeagueSettings:
-    """Opponents in the training: past selves and named policies."""
-
-    networks: Share
-    opponent_fraction: Share
-    self_play_prob: Share
-    pool: tuple[str, ...]
-    snapshots: Annotated[int, Range(0, 1000, "past selves")]
-    snapshot_every: Annotated[int, Range(1, 10**12, "agent-steps")]
-
-    def __post_init__(self) -> None:
-        if not self.pool and not self.snapshots:
-            raise ValueError("pool must name a policy where snapshots is 0, got neither, so there are no opponents")
-        for name in self.pool:
-            _check_opponent(name)
 
 
 @dataclass(frozen=True)
@@ -368,18 +370,11 @@ def _check_opponent(name: str) -> None:
 
     try:
         found = find(name)
-        card = read_card(found.folder) if found.folder else {}
+        if found.folder:
+            read_card(found.folder)
     except PolicyError as error:
         raise ValueError(f"pool names {name}: {str(error).removeprefix('policies: ')}") from None
     if found.dispatch != "market" or name == HINDSIGHT:
         raise ValueError(
             f"pool names {name}, a central scheduler, which cannot control single providers; name a policy, such as paper"
-        )
-    if "members" in card:
-        raise ValueError(f"pool names {name}, which has a policy for each provider; name one, such as {name}/provider_0")
-    if "memory" in card:
-        raise ValueError(f"pool names {name}, which is recurrent, and a league keeps no memory for opponents; name another policy")
-    if name == "time_only":
-        raise ValueError(
-            "pool names time_only, which needs the time of the episode, and a league does not provide it; name another policy"
         )

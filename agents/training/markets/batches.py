@@ -4,6 +4,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
+from wwwserve.agents.evaluation.served import Deployment, as_served
 from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner
 from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
 from wwwserve.envs.config_files import Simulation, scenario
@@ -12,8 +13,11 @@ from wwwserve.envs.scenario import Scenario
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.reserve_model import FALLBACK
 
 _AMPLE_CREDIT = 1e8
+_LIMITED_SEED_OFFSET = 2**40
+"""Beyond the seeds of all other trainings, searches and evaluations."""
 
 
 def simulations(first: Scenario, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
@@ -43,13 +47,25 @@ def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
     return Simulation(env=env, market=replace(given.market, initial_credit=_AMPLE_CREDIT))
 
 
+def under_node_limits(given: Simulation) -> Simulation:
+    """Give all providers the limits of a node that serves a policy as trained, under `fallback` and without make-or-buy."""
+    return as_served(given, Deployment("", "", FALLBACK, as_trained=True, make_or_buy=False))
+
+
 def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFunction, seed: int, threads: int) -> TrainingBatch:
+    """Each scenario has `agents.networks` markets, and under node_limits=half as many again."""
+    offsets, node_limits = [0] * len(given), getattr(agents, "node_limits", "never")
+    if node_limits == "half":
+        given, offsets = [*given, *map(under_node_limits, given)], offsets + [_LIMITED_SEED_OFFSET] * len(given)
+    elif node_limits == "always":
+        given = [*map(under_node_limits, given)]
     batches = [
-        one.batch(networks=agents.networks, seed=seed, stagger=True, copies=agents.same_demand, threads=threads) for one in given
+        one.batch(networks=agents.networks, seed=seed + offset, stagger=True, copies=agents.same_demand, threads=threads)
+        for one, offset in zip(given, offsets, strict=True)
     ]
     for batch in batches:
         batch.set_quote(quote)
-    return Mixture(batches) if len(batches) > 1 else batches[0]
+    return Mixture(batches, offsets) if len(batches) > 1 else batches[0]
 
 
 def drawn_batch(env: Scenario, market: MarketConfig, agents: Learner, drawn: DrawnMarkets, seed: int) -> TrainingBatch:

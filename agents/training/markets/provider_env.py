@@ -1,17 +1,30 @@
 """One provider among others whose policy is given, as a Gymnasium environment for learners of single agents."""
 
+import os
 import warnings
+from contextlib import suppress
 from typing import Any
+from weakref import WeakValueDictionary
 
 import gymnasium
 import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
-from wwwserve.agents.policies.registry import HINDSIGHT, PolicyError
+from wwwserve.agents.policies.registry import CARD_FILE, HINDSIGHT, PolicyError, folder_of
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.attributes import fixed
 from wwwserve.envs.env import MarketParallelEnv
+
+_PLAYERS: "WeakValueDictionary[int, ProviderEnv]" = WeakValueDictionary()
+"""By the id of a user's object, the environment in which it plays an episode."""
+
+
+def _read_card(others: object) -> bytes | None:
+    folder = folder_of(str(others)) if isinstance(others, str | os.PathLike) else None
+    with suppress(OSError):
+        return (folder / CARD_FILE).read_bytes() if folder else None
+    return None
 
 
 @fixed("provider", "render_mode")
@@ -20,7 +33,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     scenario     as in wwwserve/market-v1, and so are all other arguments of that environment
     others       policy of all other providers: a name such as specialist or constant:3-2-2, a folder or an object, as in `load`.
-                 Assign it to change the policy from the next episode on
+                 Assign it, or export to its folder again, to change the policy from the next episode on.
+                 While another environment plays the same object, an episode here plays a copy
     provider     index of the one that learns; episodes that it takes no part in are skipped (`min_providers`)
     errors       ValueError
 
@@ -30,6 +44,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     metadata = MarketParallelEnv.metadata
     _has_new_others = False
+    _plays_copy = False
+    _card: bytes | None = None  # of the folder that `others` names, when that was loaded
 
     def __init__(
         self, scenario: Any = "wwwserve", *, others: PolicyLike = "specialist", provider: int = 0, **arguments: Any
@@ -82,22 +98,46 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         return found
 
     def _load(self, seed: int) -> LoadedPolicy:
+        card = _read_card(self.others)
         found = self._checked(self.others, seed)
+        self._card = card
+        return found if id(found.policy) in _PLAYERS else self._installed(found)
+
+    def _installed(self, found: LoadedPolicy) -> LoadedPolicy:
         found.adapt(self.market.batch.terms)
         if self.market.batch.terms.elastic:
             found.attach(self.market.batch)
         return found
+
+    def _renew_rivals(self, seed: int | None) -> None:
+        """A seed begins their draws anew."""
+        others, is_assigned = getattr(self, "others", None), self._has_new_others
+        self._has_new_others = False
+        self._release_object()
+        if seed is not None or is_assigned:
+            self._rivals = self._load(int(self.np_random.integers(2**31)) if seed is None else seed)
+        elif self._plays_copy or (self._card is not None and _read_card(others) != self._card):
+            try:
+                self._rivals = self._load(int(self.np_random.integers(2**31)))
+            except PolicyError as error:  # such as while another process exports
+                warn_once(f"wwwserve/provider: the former others play on: {error}")
+        self._plays_copy = self._rivals.policy is others and _PLAYERS.setdefault(id(others), self) is not self
+        if self._plays_copy:
+            self._rivals = self._rivals.with_draws_of(0)
+            outcome = "cannot be copied, so they share it" if self._rivals.policy is others else "is copied for each episode"
+            warn_once(f"wwwserve/provider: {self._rivals.name} plays in several environments, and {outcome}; pass its class")
+        self._installed(self._rivals)
+
+    def _release_object(self) -> None:
+        for key in [key for key, env in _PLAYERS.items() if env is self]:
+            del _PLAYERS[key]
 
     def reset(
         self, *, seed: int | None = None, options: dict[str, Any] | None = None
     ) -> tuple[NDArray[np.float32], dict[str, Any]]:
         """Start the first episode of a seed; without one, the next episode of the current or of a random one."""
         super().reset(seed=seed)
-        if seed is not None:
-            self._rivals = self._load(seed)  # whose draws begin anew, too
-        elif self._has_new_others:
-            self._rivals = self._load(int(self.np_random.integers(2**31)))
-        self._has_new_others = False
+        self._renew_rivals(seed)
         batch = self.market.batch
         for other in range(batch.providers):
             if other != self.provider:
@@ -120,6 +160,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         if self.market.selection:  # which limits only the learner
             self.market.scripted_levels = {rival: row for rival, row in enumerate(levels) if rival != self.provider}
         seen, rewards, _, truncations, infos = self.market.step(self.market.actions_of(levels) | {self._name: action})
+        if truncations[self._name]:
+            self._release_object()
         return seen[self._name], rewards[self._name], False, truncations[self._name], infos[self._name]
 
     def action_masks(self) -> NDArray[np.bool_]:
@@ -133,4 +175,5 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     def close(self) -> None:
         """Stop the renderer and the market."""
+        self._release_object()
         self.market.close()

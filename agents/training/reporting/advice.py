@@ -9,13 +9,16 @@ from pathlib import Path
 from wwwserve.agents.evaluation.results import show
 from wwwserve.agents.evaluation.served import (
     COLUMNS,
+    Array,
     Deployment,
+    OnStep,
     ServedResult,
     control,
     play_served,
     served_rows,
     served_table,
     shipped_provider,
+    standard_error,
     target_of,
 )
 from wwwserve.agents.evaluation.statistics import cell, estimate, margin_of_error, mean
@@ -33,6 +36,9 @@ from wwwserve.served_limits import ADVISED
 VALIDATION_SEED = 3_500_000
 _TARGET_CONFIDENCE = 0.84
 """That a candidate meets the target. With many episodes, this is a margin of one standard error."""
+_CONFIRMING_EPISODES, _CONFIRMING_S = 512, 512 * 2400.0
+"""Longer episodes than those of the default scenario are fewer."""
+_LOSS_CONFIDENCE = 0.999
 _SLOW_TOLERANCE = 0.01
 """Attainment that a candidate may lose to the default provider on slower engines, below the target."""
 
@@ -88,12 +94,13 @@ def limits_for_rival(run: RunSettings) -> list[Deployment]:
     ]
 
 
-def rival_with_best_limits(run: RunSettings) -> Deployment:
+def rival_with_best_limits(run: RunSettings, on_step: OnStep = None) -> Deployment:
     """Choose by welfare on validation episodes. The better half plays three times as many again."""
     welfare = dict.fromkeys(limits_for_rival(run), 0.0)
     for draw, factor in enumerate((1, 3)):
         for one in welfare:
-            welfare[one] += play_served(run, one, factor * validation_episodes(run), VALIDATION_SEED + draw).rewards.sum()
+            played = play_served(run, one, factor * validation_episodes(run), VALIDATION_SEED + draw, on_step=on_step)
+            welfare[one] += played.rewards.sum()
         welfare = dict(sorted(welfare.items(), key=lambda item: -item[1])[: math.ceil(len(welfare) / 2)])
     return next(iter(welfare))
 
@@ -103,17 +110,27 @@ def leaves_make_or_buy_open(run: RunSettings) -> bool:
 
 
 def _advise_make_or_buy(simulation: Simulation, deployment: Deployment, episodes: int) -> tuple[bool, str]:
-    """Keep the limit if one owner clearly loses without it, while its peers keep theirs and ask the highest markup."""
+    """Keep the limit if one owner clearly loses without it, while its peers keep theirs and ask the highest markup.
+
+    The limit costs a fair market welfare, so a loss on the first `episodes` must be confirmed on many new ones.
+    """
     limited = replace(deployment, as_trained=True, make_or_buy=True)
     peers = replace(limited, policy=f"{limited.policy}:x-x-x-{len(simulation.market.markups) - 1}")
-    rewards = []
-    with progress_bar("make or buy", 2) as advance:
-        for owner in replace(limited, make_or_buy=False), limited:
-            rewards.append(play_served(simulation, owner, episodes, VALIDATION_SEED, among=peers).rewards[:, 0])
-            advance()
-    gain = rewards[0] - rewards[1]
+
+    def gain_without_limit(count: int, seed: int) -> Array:
+        rewards = []
+        with progress_bar("make or buy", 2) as advance:
+            for owner in replace(limited, make_or_buy=False), limited:
+                rewards.append(play_served(simulation, owner, count, seed, among=peers).rewards[:, 0])
+                advance()
+        return rewards[0] - rewards[1]
+
+    gain, loses = gain_without_limit(episodes, VALIDATION_SEED), False
+    if gain.mean() < -standard_error(gain):
+        episodes = max(episodes, min(_CONFIRMING_EPISODES, math.ceil(_CONFIRMING_S / simulation.env.horizon_s)))
+        gain = gain_without_limit(episodes, VALIDATION_SEED + 1)
+        loses = bool(gain.mean() < -margin_of_error(gain, _LOSS_CONFIDENCE))
     margin = margin_of_error(gain)
-    loses = bool(gain.mean() < -margin)
     reason = (
         f"among peers at the highest markup, one owner {'loses' if loses else 'does not clearly lose'} without it "
         f"({gain.mean():+,.0f} ±{margin:,.0f} of its reward, in {episodes} validation episodes)"

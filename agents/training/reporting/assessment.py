@@ -15,12 +15,12 @@ from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.served import Deployment, ServedResult, play_served, shipped_provider
 from wwwserve.agents.evaluation.statistics import Estimate, mean, paired_difference
-from wwwserve.agents.policies.policy import load, load_trained
+from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import FineTuning
-from wwwserve.agents.training.reporting.advice import Advice, advise_fine_tuning, advise_reserve, rival_with_best_limits
+from wwwserve.agents.training.reporting.advice import Advice, advise_fine_tuning, advise_reserve
 from wwwserve.agents.training.reporting.commands import advised_commands, next_commands
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import METRICS, Result
@@ -29,9 +29,7 @@ from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.plots import Curves
-
-VERDICT_FACTOR = 8
-"""Episodes of the verdict for each of `eval_seeds`."""
+    from wwwserve.agents.training.reporting.baselines import Baselines
 
 
 @dataclass(frozen=True)
@@ -47,19 +45,19 @@ class Assessment:
     commands: Callable[[RunSettings, Path, Path], str] = next_commands  # for the published policy and the run's folder
 
 
-def play_verdict(run: RunSettings, result: Result, began_cpu_s: float) -> Comparison | None:
-    """Play the policy and the game's best rule on more episodes. Recorded days are too slow, and a fleet is another game."""
-    rule, seed, episodes = run.game.best_rule, run.eval_first_seed, VERDICT_FACTOR * run.eval_seeds
-    if rule not in result.evaluation.played or rule == run.title or run.env.recorded or run.env.front_door:
+def play_verdict(run: RunSettings, result: Result, baselines: "Baselines", began_cpu_s: float) -> Comparison | None:
+    """Compare the policy with the game's best rule on more episodes."""
+    if not baselines.has_verdict:
         return None
     assert result.policy
+    rule, seed, episodes = run.game.best_rule, run.eval_first_seed, baselines.verdict_episodes
     before_s = time.process_time()
     subject = load_trained(result.policy, sample_seed=seed)
-    metrics = {}
     with progress_bar("verdict", 2) as advance:
-        for player in subject, load(rule, seed=seed):
-            metrics[player.name] = {"welfare": welfare_by_episode(run, player, seed, episodes)}
-            advance()
+        metrics = {subject.name: {"welfare": welfare_by_episode(run, subject, seed, episodes)}}
+        advance()
+        metrics[rule] = {"welfare": baselines.welfare(rule)}
+        advance()
     now_s = time.process_time()
     print(f"verdict: {episodes} episodes took {now_s - before_s:.1f} of the run's {now_s - began_cpu_s:.1f} CPU seconds so far")
     return Comparison(metrics, subject.name, rule, "the game's best rule")
@@ -77,7 +75,9 @@ def assess(run: RunSettings, result: Result, verdict: Comparison | None = None) 
     return Assessment(comparison, curves, learning + summary.describe_result(comparison))
 
 
-def assess_policy(run: RunSettings, result: Result, verdict: Comparison | None, tracker: Tracker) -> Assessment:
+def assess_policy(
+    run: RunSettings, result: Result, verdict: Comparison | None, baselines: "Baselines", tracker: Tracker
+) -> Assessment:
     """Also find out how nodes should serve the policy, and compare it with the rival in that way."""
     assert result.policy
     notes = _score_quote(run, result, tracker)
@@ -91,17 +91,16 @@ def assess_policy(run: RunSettings, result: Result, verdict: Comparison | None, 
     began_s, episodes = time.process_time(), verdict.episodes
     subject = Deployment(name, str(result.policy.resolve()), advice.reserve, as_trained=True, make_or_buy=advice.make_or_buy)
     peers = subject.with_equal_limits(rule, rule)
-    with progress_bar("lead as trained", 6) as advance:
-        rival = rival_with_best_limits(run)
+    with progress_bar("lead as trained", 3) as advance:
+        everyone = play_served(run, subject, episodes, seed).metrics()
         advance()
-        played = []
-        for deployment, among in (subject, None), (rival, None), (subject, peers), (peers, None):
-            played.append(play_served(run, deployment, episodes, seed, among=among).metrics())
-            advance()
-        metrics = {**verdict.metrics, rule: {"welfare": welfare_by_episode(run, load(rule, seed=seed), seed, episodes)}}
+        alone = play_served(run, subject, episodes, seed, among=peers).metrics()
+        advance()
+        best, along = baselines.best_rival(), baselines.served(peers).metrics()
+        metrics = {**verdict.metrics, rule: {"welfare": baselines.welfare(rule)}}
         advance()
     print(f"lead over {rule}: {episodes} episodes took {time.process_time() - began_s:.1f} CPU seconds")
-    everyone, rivals, alone, along = played
+    rival, rivals = best.deployment, best.metrics()
     as_trained = Comparison(
         {name: everyone, rule: rivals}, name, rule, "the best rule that a node can run", condition="Served as trained"
     )

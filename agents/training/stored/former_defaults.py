@@ -92,7 +92,7 @@ def with_defaults_of_release(search: Run, trial: StoredRun, given: Sequence[str]
 
 def _undone_keys(run: RunConfig) -> list[str]:
     """Whoever sets a setting of the quote search asks for one."""
-    return [key for key in defaults_in(run) if key != SHARE or not has_own_search(run)]
+    return [key for key in defaults_in(run) if key in FORMER_VALUES and (key != SHARE or not has_own_search(run))]
 
 
 def undoing_overrides(run: RunConfig) -> list[str]:

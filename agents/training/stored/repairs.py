@@ -6,6 +6,7 @@ from typing import Any, Literal
 from wwwserve.agents.training.config.derived_defaults import with_dropped_search, with_yielded_defaults
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.stored import former_defaults as former
+from wwwserve.agents.training.stored import self_play
 from wwwserve.agents.training.stored.inputs import Run, with_stored_lengths
 from wwwserve.agents.training.stored.readings import with_former_readers
 from wwwserve.agents.training.stored.resume import AUTO
@@ -31,12 +32,17 @@ REPAIRS: list[tuple[set[Occasion], Condition | None, Callable[[Any, StoredRun, S
     # Any release may have read other lengths from the same log.
     ({"python", "find_run"}, _is_auto, lambda run, stored, _: with_stored_lengths(run, stored.folder)),
     ({"check_search"}, None, lambda run, trial, _: with_stored_lengths(run, trial.folder, trial.folder.parent)),
+    # Up to 0.16.0, selfish PPO trained in self-play, and without a node's limits.
+    ({"python", "command"}, lambda run, _: run.resume, self_play.as_begun),
+    ({"find_run"}, None, self_play.as_stored),
+    ({"join_sweep"}, None, self_play.as_sweep_began),
     # Up to 0.11.0, the open market had no quote search, and cooperating traders set prices.
     ({"python", "command"}, _is_auto, lambda run, stored, given: former.as_begun(run, stored.folder, [*map(key_of, given)])),
     ({"find_run"}, _began_before("0.12.0"), lambda run, stored, _: former.with_former_defaults(run, stored.folder)),
     ({"join_sweep"}, None, former.as_sweep_began),
     ({"find_search"}, None, former.with_defaults_of_release),
     ({"join_search"}, None, former.as_search_began),
+    ({"find_search", "join_search"}, None, self_play.as_search_began),  # after the search has been configured again
     # In 0.12.0, derived defaults did not yield to `dataclasses.replace`.
     ({"python"}, lambda run, _: run.resume, lambda run, stored, _: with_yielded_defaults(run, stored.settings)),
     ({"find_run"}, _began_before("0.13.0"), lambda run, stored, _: with_yielded_defaults(run, stored.settings)),
@@ -66,4 +72,5 @@ def continued(run: Run, stored: StoredRun, given: Sequence[str] = (), *, occasio
 
 def repaired_overrides(configured: RunConfig, run: RunConfig) -> list[str]:
     """Return what the command of `configured` needs to give the defaults with which it continues as `run`."""
-    return [line for line in former.undoing_overrides(configured) if line not in former.undoing_overrides(run)]
+    before, after = (self_play.self_play_overrides(one) + former.undoing_overrides(one) for one in (configured, run))
+    return [line for line in before if line not in after]

@@ -28,7 +28,7 @@ NOT_LEARNED_FROM = (
 )
 """Settings that say how long a run learns, and how it is reported."""
 BEFORE = {
-    "agents": {"copies": 1, "whiten": False},
+    "agents": {"copies": 1, "whiten": False, "league": None, "node_limits": "never"},
     "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
 }
 """Settings that earlier versions did not have, and the values that do what those did."""
