@@ -54,8 +54,8 @@ class Baselines:
         if run.trains_provider and run.market.payment and rival in self._policies:
             usual_peers = Deployment(rival, rival, FALLBACK, as_trained=True, make_or_buy=False)
             jobs += [(self._best_rival,), (self._served, usual_peers), (self._welfare, rival)]
-        for job in jobs:
-            self._early[job] = self._pool.submit(job[0], *job[1:], self._check_stopped)
+        for function, *args in jobs:
+            self._early[function, *args] = self._pool.submit(function, *args, on_step=self._check_stopped)
 
     def stop(self) -> None:
         self._stopped.set()

@@ -16,6 +16,8 @@ SEED = 3_000_000
 POINTS = 10
 """Of a whole run, and of its first DENSE_STEPS, in which most is learned."""
 DENSE_STEPS = 1_000_000
+MAX_DENSITY = 35
+"""Points are at least this part of a run apart, since closer ones cost time and show nothing new."""
 RECORDED_POINTS = 4
 """Of a whole run under recorded demand, whose episodes last a day."""
 
@@ -45,7 +47,7 @@ class LearningCurve:
         if trained.steps < self._due:
             return
         span = min(self._steps, DENSE_STEPS) if trained.steps < DENSE_STEPS else self._steps
-        spacing = max(self._steps // self._points if self._points else span // POINTS, 1)
+        spacing = max(self._steps // self._points if self._points else span // POINTS, self._steps // MAX_DENSITY, 1)
         self._due = min((trained.steps // spacing + 1) * spacing, self._steps)
         self.log(playable(trained.policy, SEED, self._interval_s), trained.steps)
 
