@@ -25,7 +25,7 @@ drawn_markets: null         # train on markets drawn under recorded days instead
 finetune: null              # adapt a provider to env, and advise whether to serve it; preset=finetune sets it
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function
   share: ${learns_quote:1,null}  # their agent-steps over those of the learner; 0 = keep the quote function; null = 0.5, and 0 in an elastic market
-                            # the 1 becomes 0.25 with the default steps of a training among rivals
+                            # the 1 becomes 0.275 with the default steps of a training among rivals
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations
   learning_rate: 0.3        # at the start; it falls to 0

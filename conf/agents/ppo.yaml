@@ -13,13 +13,13 @@ imitation:                   # without warm_start, begin as a clone; null = untr
   epochs: 20                 # passes over the demonstrations
   noise: 0.15                # share of random levels, in them and in the clone, which still has to explore
   masked: false              # true: the clone learns only the choice among allowed levels, and gets no noise
-networks: ${elastic:64,32}  # markets simulated side by side, of each scenario; node_limits=half doubles them
+networks: ${elastic:64,32}  # markets simulated side by side
 league: ${among_rivals:{},null}  # opponents, with the keys of league.yaml; null = self-play. Keys that you leave out have these values:
-                             # networks 0.85, opponent_fraction 0.6, snapshots 0, and a pool of tuned_pricing_rule five times and cartel once
+                             # networks 0.8, opponent_fraction 0.6, snapshots 0, and a pool of tuned_pricing_rule five times and cartel once
 node_limits: ${node_limits:}  # never, half or always: markets with the limits of a node that serves the policy as trained. Unless never,
                              # the quote is searched under them. By default half among rivals, if env.limits has no target
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
-steps: ${goal:{selfish:${among_rivals:12_000_000,3_000_000}, cooperative:7_000_000, legacy:2_000_000}}  # agent-steps in total (networks x providers x decisions), those of absent providers and of opponents included
+steps: ${goal:{selfish:${among_rivals:11_000_000,3_000_000}, cooperative:7_000_000, legacy:2_000_000}}  # agent-steps in total (networks x providers x decisions), those of absent providers and of opponents included
 decision_interval_s: 20      # s between decisions in training: a decision takes effect over minutes, and at 5 s its signal is lost in noise;
                              # the evaluation uses the scenario's interval. null = train with that interval, too
 most_losses: 0               # market.most_losses while learning without quotes: 0 is faster, and learns as well; null = the market's

@@ -19,7 +19,7 @@ FORMER_VALUES = {SHARE: 0.0, "agents.heads": None}
 """Up to 0.11.0, in the open market."""
 SELF_PLAY = {"agents.steps": 3_000_000, "agents.ent_coef": 0.003, "agents.league": None, "agents.node_limits": "never"}
 """Up to 0.16.0, where selfish PPO now trains among rivals."""
-SHORT_SEARCH = 0.25
+SHORT_SEARCH = 0.275
 """The share beside the default steps of that training, which gives the search as many steps as in self-play."""
 _MARKED: dict[tuple[type, object], object] = {}
 

@@ -132,7 +132,7 @@ class Imitation:
 class LeagueSettings:
     """Opponents in the training: past selves and named policies. The defaults are PPO's; conf/agents/league.yaml has MAPPO's."""
 
-    networks: Share = 0.85
+    networks: Share = 0.8
     opponent_fraction: Share = 0.6
     self_play_prob: Share = 0.5
     pool: tuple[str, ...] = (*["tuned_pricing_rule"] * 5, "cartel")

@@ -53,14 +53,16 @@ def under_node_limits(given: Simulation) -> Simulation:
 
 
 def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFunction, seed: int, threads: int) -> TrainingBatch:
-    """Each scenario has `agents.networks` markets, and under node_limits=half as many again."""
-    offsets, node_limits = [0] * len(given), getattr(agents, "node_limits", "never")
+    """Each scenario has `agents.networks` markets. Two halves are rounded up to whole sets of copies."""
+    networks, copies, offsets = agents.networks, agents.same_demand, [0] * len(given)
+    node_limits = getattr(agents, "node_limits", "never")
     if node_limits == "half":
+        networks = math.ceil(networks / 2 / copies) * copies
         given, offsets = [*given, *map(under_node_limits, given)], offsets + [_LIMITED_SEED_OFFSET] * len(given)
     elif node_limits == "always":
         given = [*map(under_node_limits, given)]
     batches = [
-        one.batch(networks=agents.networks, seed=seed + offset, stagger=True, copies=agents.same_demand, threads=threads)
+        one.batch(networks=networks, seed=seed + offset, stagger=True, copies=copies, threads=threads)
         for one, offset in zip(given, offsets, strict=True)
     ]
     for batch in batches:
