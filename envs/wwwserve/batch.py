@@ -54,7 +54,7 @@ _SAVED_TABLES = STATE | {"reward_terms": REWARD_TERMS}
 HoldCheck = Callable[[NDArray[np.float32], NDArray[np.int8], NDArray[np.int64], NDArray[np.bool_]], NDArray[np.bool_]]
 """Observations, masks, levels, and which episodes begin -> the providers whose hold applies; see agents/policies/always_on.py."""
 _UNTIMED = nullcontext()
-_SHARES_PER_THREAD = 8
+_SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
 
 

@@ -1,7 +1,5 @@
 """Evaluates the baselines of a run while it learns: gradient steps leave all cores but one idle."""
 
-import os
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextlib import contextmanager
@@ -11,6 +9,7 @@ from typing import Any, TypeVar
 
 import numpy as np
 
+from wwwserve.agents.cpus import move_thread_to_background
 from wwwserve.agents.evaluation.episodes import play_lineup, run_seeds
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.report.behaviour import Behaviour, BehaviourRecorder
@@ -27,12 +26,6 @@ VERDICT_FACTOR = 8
 """Episodes of the verdict for each of `eval_seeds`."""
 
 
-def _yield_to_learner() -> None:
-    """Lower the priority of this thread, and of those that it starts. Only Linux keeps one for each thread."""
-    if sys.platform == "linux":
-        os.nice(10)
-
-
 class Baselines:
     """The results of a run's rules. One that is needed before its turn in the background is played at once."""
 
@@ -41,7 +34,7 @@ class Baselines:
         self._policies = {name: load(name, seed=run.eval_first_seed) for name in run.baselines}
         self._early: dict[object, Future[Any]] = {}
         self._stopped = Event()
-        self._pool = ThreadPoolExecutor(1, initializer=_yield_to_learner)
+        self._pool = ThreadPoolExecutor(1, initializer=move_thread_to_background)
         self.verdict_episodes = VERDICT_FACTOR * run.eval_seeds
 
     def start(self) -> None:
