@@ -2,27 +2,14 @@
 
 import math
 import os
-import sys
-import threading
 from contextlib import suppress
 from pathlib import Path
 
 from wwwserve.envs.memory import cgroup_folders
 
-_THREAD = threading.local()
-
-
-def move_thread_to_background() -> None:
-    """Let the calling thread use one CPU, and mostly the time that others leave idle."""
-    _THREAD.is_in_background = True
-    if sys.platform == "linux":  # elsewhere, a priority belongs to the whole process
-        os.nice(10)
-
 
 def available_cpus(root: Path = Path("/")) -> int:
     """Return the least of the CPU affinity, the cgroup quotas, and Slurm's allocation, which a cluster need not enforce."""
-    if getattr(_THREAD, "is_in_background", False):
-        return 1
     limits = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
     allocated = [os.environ.get(name, "") for name in ("SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE")]
     limits += [int(count) for count in allocated if count.isdecimal()]

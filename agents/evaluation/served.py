@@ -1,8 +1,9 @@
 """Plays policies as nodes would serve them: under a target, with a reserve and the make-or-buy limit."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,7 +27,6 @@ from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED
 from wwwserve.served_limits import served_limits
 
 Array = NDArray[np.float64]
-OnStep = Callable[[], None] | None
 COLUMNS = ["policy", "reserve", "attainment", "gpu_cost", "welfare", "gain", "gain_error"]
 
 
@@ -88,13 +88,7 @@ def target_of(simulation: Simulation) -> float:
 
 
 def play_served(
-    simulation: Simulation,
-    deployment: Deployment,
-    episodes: int,
-    seed: int,
-    *,
-    among: Deployment | None = None,
-    on_step: OnStep = None,
+    simulation: Simulation, deployment: Deployment, episodes: int, seed: int, *, among: Deployment | None = None
 ) -> ServedResult:
     """Play a deployment on all providers, or only on the first `among` others.
 
@@ -105,12 +99,7 @@ def play_served(
         simulation = as_served(simulation, deployment if deployment.as_trained else among or deployment)
     policy = load(deployment.policy, seed=seed)
     others, seats = (load(among.policy, seed=seed), {0: policy}) if among else (policy, {})
-
-    def on_install(market: BatchedMarket, _: object) -> OnStep:
-        _set_limits(own, deployment, among, market)
-        return on_step
-
-    played = play_lineup(simulation, others, seats, seed, episodes, on_install=on_install)
+    played = play_lineup(simulation, others, seats, seed, episodes, on_install=partial(_set_limits, own, deployment, among))
     score, rewards = played.score(), played.unshaped_rewards
     return ServedResult(deployment, 1.0 - score.missed_share, score.gpu_cost, rewards, played.rent, played.handed_over)
 
@@ -128,7 +117,7 @@ def _limits_of(own: OwnerLimits, deployment: Deployment) -> OwnerLimits:
     return replace(own, **served_limits(vars(own) | chosen) | chosen)
 
 
-def _set_limits(own: OwnerLimits, first: Deployment, among: Deployment | None, market: BatchedMarket) -> None:
+def _set_limits(own: OwnerLimits, first: Deployment, among: Deployment | None, market: BatchedMarket, _: object) -> None:
     """Give each provider the limits of its deployment, whatever a card says."""
     if among and first.reserve == FALLBACK and not first.as_trained:
         node = market.world.node[:: market.providers]

@@ -11,7 +11,6 @@ from wwwserve.agents.evaluation.served import (
     COLUMNS,
     Array,
     Deployment,
-    OnStep,
     ServedResult,
     control,
     play_served,
@@ -94,12 +93,12 @@ def limits_for_rival(run: RunSettings) -> list[Deployment]:
     ]
 
 
-def rival_with_best_limits(run: RunSettings, on_step: OnStep = None) -> Deployment:
+def rival_with_best_limits(run: RunSettings) -> Deployment:
     """Choose by welfare on validation episodes. The better half plays three times as many again."""
     welfare = dict.fromkeys(limits_for_rival(run), 0.0)
     for draw, factor in enumerate((1, 3)):
         for one in welfare:
-            played = play_served(run, one, factor * validation_episodes(run), VALIDATION_SEED + draw, on_step=on_step)
+            played = play_served(run, one, factor * validation_episodes(run), VALIDATION_SEED + draw)
             welfare[one] += played.rewards.sum()
         welfare = dict(sorted(welfare.items(), key=lambda item: -item[1])[: math.ceil(len(welfare) / 2)])
     return next(iter(welfare))

@@ -1,73 +1,71 @@
-"""Evaluates the baselines of a run while it learns: gradient steps leave all cores but one idle."""
+"""Scores the baselines of a run in another process while it learns: gradient steps leave all cores but one idle."""
 
-from collections.abc import Callable, Iterator
-from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
-from contextlib import contextmanager
+import logging
+import os
+import pickle
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
-from threading import Event
-from typing import Any, TypeVar
+from logging.handlers import BufferingHandler
+from tempfile import TemporaryFile
+from typing import IO, Any
 
 import numpy as np
 
-from wwwserve.agents.cpus import move_thread_to_background
-from wwwserve.agents.evaluation.episodes import play_lineup, run_seeds
+from wwwserve.agents.evaluation.episodes import run_seeds, welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.report.behaviour import Behaviour, BehaviourRecorder
 from wwwserve.agents.evaluation.results import Evaluation, merge
-from wwwserve.agents.evaluation.served import Array, Deployment, OnStep, ServedResult, play_served
+from wwwserve.agents.evaluation.served import Array, Deployment, ServedResult, play_served
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.agents.training.reporting.advice import rival_with_best_limits
+from wwwserve.market.market_config import PAYMENT_RULES
 from wwwserve.reserve_model import FALLBACK
 
-T = TypeVar("T")
 VERDICT_FACTOR = 8
 """Episodes of the verdict for each of `eval_seeds`."""
+_MIN_STEPS = 1_000_000
+"""A shorter run has learned before the other process has any result."""
+Job = tuple[Any, ...]
+"""A method of _Rules by name, and its arguments."""
 
 
-class Baselines:
-    """The results of a run's rules. One that is needed before its turn in the background is played at once."""
+class _Rules:
+    """Plays what does not depend on the run's policy. All but `table` use the episodes of the verdict."""
 
     def __init__(self, run: RunConfig) -> None:
         self._run = run
+        self._seed, self._episodes = run.eval_first_seed, VERDICT_FACTOR * run.eval_seeds
+
+    def play(self, job: Job) -> Any:
+        return getattr(self, job[0])(*job[1:])
+
+    def table(self, rule: str) -> Evaluation:
+        return run_seeds(self._run, load(rule, seed=self._seed), self._run.eval_seeds, self._seed)
+
+    def welfare(self, rule: str) -> Array:
+        return welfare_by_episode(self._run, load(rule, seed=self._seed), self._seed, self._episodes)
+
+    def served(self, deployment: Deployment) -> ServedResult:
+        return play_served(self._run, deployment, self._episodes, self._seed)
+
+    def best_rival(self) -> ServedResult:
+        return self.served(rival_with_best_limits(self._run))
+
+
+class Baselines:
+    """The results of a run's rules. What the other process has not finished when learning ends is played here."""
+
+    def __init__(self, run: RunConfig) -> None:
+        self._run, self._rules = run, _Rules(run)
         self._policies = {name: load(name, seed=run.eval_first_seed) for name in run.baselines}
-        self._early: dict[object, Future[Any]] = {}
-        self._stopped = Event()
-        self._pool = ThreadPoolExecutor(1, initializer=move_thread_to_background)
+        self._early: dict[Job, Any] = {}
+        self._background = ExitStack()
         self.verdict_episodes = VERDICT_FACTOR * run.eval_seeds
-
-    def start(self) -> None:
-        run, rival = self._run, self._run.game.rival
-        for name, policy in self._policies.items():
-            self._early[name] = self._pool.submit(run_seeds, run, policy, run.eval_seeds, run.eval_first_seed, self._check_stopped)
-        if not self.has_verdict:
-            return
-        jobs: list[tuple[Any, ...]] = [(self._welfare, run.game.best_rule)]
-        if run.trains_provider and run.market.payment and rival in self._policies:
-            usual_peers = Deployment(rival, rival, FALLBACK, as_trained=True, make_or_buy=False)
-            jobs += [(self._best_rival,), (self._served, usual_peers), (self._welfare, rival)]
-        for function, *args in jobs:
-            self._early[function, *args] = self._pool.submit(function, *args, on_step=self._check_stopped)
-
-    def stop(self) -> None:
-        self._stopped.set()
-        self._pool.shutdown(cancel_futures=True)
-
-    def _check_stopped(self) -> None:
-        if self._stopped.is_set():
-            raise CancelledError
-
-    def evaluate(self, subject: LoadedPolicy) -> tuple[Evaluation, Behaviour]:
-        """Evaluate the run's own policy, and the baselines that have not begun by then."""
-        run, early = self._run, self._early
-        names = [name for name in self._policies if name != subject.name]
-        waiting = [name for name in names if name not in early or early[name].cancel()]
-        recorder = BehaviourRecorder(subject)
-        policies = [subject, *(self._policies[name] for name in waiting)]
-        own = evaluate_in(run, policies, run.eval_seeds, run.eval_first_seed, recorder.begin)
-        played = merge([own, *(early[name].result() for name in names if name not in waiting)]).played
-        return replace(own, played={name: played[name] for name in (subject.name, *names)}), recorder.behaviour
 
     @property
     def has_verdict(self) -> bool:
@@ -75,40 +73,102 @@ class Baselines:
         run = self._run
         return run.game.best_rule in self._policies.keys() - {run.title} and not (run.env.recorded or run.env.front_door)
 
+    def _jobs(self) -> Iterator[Job]:
+        run, rival = self._run, self._run.game.rival
+        yield from (("table", name) for name in self._policies)
+        if self.has_verdict and run.trains_provider and run.market.payment and rival in self._policies:
+            usual_peers = Deployment(rival, rival, FALLBACK, as_trained=True, make_or_buy=False)
+            yield from (("best_rival",), ("served", usual_peers), ("welfare", rival))
+        if self.has_verdict:
+            yield "welfare", run.game.best_rule
+
+    def start(self) -> None:
+        """Its failure is not reported: the same job then fails here."""
+        with suppress(OSError, pickle.PicklingError), TemporaryFile() as jobs:
+            pickle.dump((self._run, list(self._jobs())), jobs)
+            jobs.seek(0)
+            results = self._background.enter_context(TemporaryFile())  # noqa: SIM115 - `stop` closes it
+            env = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, sys.path))}
+            command = [sys.executable, "-P", "-m", __name__]
+            process = subprocess.Popen(command, stdin=jobs, stdout=results, stderr=subprocess.DEVNULL, env=env)
+            self._background.callback(self._collect, process, results)
+
+    def stop(self) -> None:
+        self._background.close()
+
+    def _collect(self, process: "subprocess.Popen[bytes]", results: IO[bytes]) -> None:
+        process.kill()
+        process.wait()
+        results.seek(0)
+        with suppress(EOFError, pickle.UnpicklingError):
+            while True:
+                job, result = pickle.load(results)  # noqa: S301 - from our own child
+                self._early[job] = result
+
+    def evaluate(self, subject: LoadedPolicy) -> tuple[Evaluation, Behaviour]:
+        """Evaluate the run's own policy beside the baselines."""
+        self.stop()
+        run = self._run
+        early = {name: self._early.get(("table", name)) for name in self._policies if name != subject.name}
+        recorder = BehaviourRecorder(subject)
+        policies = [subject, *(self._policies[name] for name, result in early.items() if result is None)]
+        own = evaluate_in(run, policies, run.eval_seeds, run.eval_first_seed, recorder.begin)
+        played = merge([own, *(result for result in early.values() if result is not None)]).played
+        return replace(own, played={name: played[name] for name in (subject.name, *early)}), recorder.behaviour
+
     def welfare(self, rule: str) -> Array:
         """This and the next two are on the episodes of the verdict."""
-        return self._result(self._welfare, rule)
+        return np.asarray(self._result("welfare", rule))
 
     def served(self, deployment: Deployment) -> ServedResult:
-        return self._result(self._served, deployment)
+        result: ServedResult = self._result("served", deployment)
+        return result
 
     def best_rival(self) -> ServedResult:
         """The rival, under the limits that are best for it."""
-        return self._result(self._best_rival)
+        result: ServedResult = self._result("best_rival")
+        return result
 
-    def _result(self, function: Callable[..., T], *args: object) -> T:
-        early: Future[T] | None = self._early.get((function, *args))
-        return function(*args) if early is None or early.cancel() else early.result()
+    def _result(self, *job: object) -> Any:
+        return self._early[job] if job in self._early else self._rules.play(job)
 
-    def _welfare(self, rule: str, on_step: OnStep = None) -> Array:
-        seed = self._run.eval_first_seed
-        played = play_lineup(self._run, load(rule, seed=seed), {}, seed, self.verdict_episodes, on_install=lambda *_: on_step)
-        return np.asarray(played.rewards.sum(axis=1))
 
-    def _served(self, deployment: Deployment, on_step: OnStep = None) -> ServedResult:
-        return play_served(self._run, deployment, self.verdict_episodes, self._run.eval_first_seed, on_step=on_step)
-
-    def _best_rival(self, on_step: OnStep = None) -> ServedResult:
-        return self._served(rival_with_best_limits(self._run, on_step), on_step)
+def _may_score_early(run: RunConfig) -> bool:
+    """A time limit is for learning alone, and a user's function may depend on the state of this process."""
+    env, agents = run.env, run.agents
+    has_user_code = env.reward.function or (env.buyers and env.buyers.choice) or run.market.payment not in (None, *PAYMENT_RULES)
+    return isinstance(agents, Learner) and agents.steps >= _MIN_STEPS and agents.time_limit_s is None and not has_user_code
 
 
 @contextmanager
 def evaluating_baselines(run: RunConfig) -> Iterator[Baselines]:
     baselines = Baselines(run)
     try:
-        # a time limit is for learning alone, and a user's reward function may keep state
-        if isinstance(run.agents, Learner) and run.agents.time_limit_s is None and not run.env.reward.function:
+        if run.baselines and _may_score_early(run):
             baselines.start()
         yield baselines
     finally:
         baselines.stop()
+
+
+def _score_in_background() -> None:
+    """Use only idle CPU time. A job that warns is left to the run, whose user sees that."""
+    with suppress(AttributeError, OSError):  # only Linux has this policy
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    parent, results, sys.stdout = os.getppid(), sys.stdout.buffer, sys.stderr
+    run, jobs = pickle.load(sys.stdin.buffer)  # noqa: S301 - from our own parent
+    warnings = BufferingHandler(sys.maxsize)
+    logging.getLogger().addHandler(warnings)
+    logging.captureWarnings(capture=True)
+    for job in jobs:
+        if os.getppid() != parent:
+            return
+        result = _Rules(run).play(job)
+        if not warnings.buffer:
+            pickle.dump((job, result), results)
+            results.flush()
+        warnings.flush()
+
+
+if __name__ == "__main__":
+    _score_in_background()
