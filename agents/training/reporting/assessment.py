@@ -88,7 +88,7 @@ def assess_policy(
     if not (verdict and advice and rule in result.evaluation.played) or rule == name:
         return plain
 
-    began_s, episodes = time.process_time(), verdict.episodes
+    began_s, episodes = time.process_time(), baselines.served_episodes
     subject = Deployment(name, str(result.policy.resolve()), advice.reserve, as_trained=True, make_or_buy=advice.make_or_buy)
     peers = subject.with_equal_limits(rule, rule)
     with progress_bar("lead as trained", 3) as advance:
@@ -110,6 +110,7 @@ def assess_policy(
 
     leads = {"lead_as_trained": as_trained.lead, "lead_without_limits": unlimited.lead, "owner_gain": owner.lead}
     stored = {"rule": rule, "episodes": episodes, **{key: rounded(lead) for key, lead in leads.items()}}
+    stored["episodes_without_limits"] = verdict.episodes
     stored |= {"rule_as_trained": rival.as_trained, "rule_make_or_buy": rival.make_or_buy, "rule_check_prices": rival.check_prices}
     file = result.folder / "evaluation.json"
     write_results(file, json.loads(file.read_bytes()) | {"rival": stored})

@@ -27,7 +27,9 @@ from wwwserve.market.market_config import PAYMENT_RULES
 from wwwserve.reserve_model import FALLBACK
 
 VERDICT_FACTOR = 8
-"""Episodes of the verdict for each of `eval_seeds`."""
+"""Episodes of a run's main results for each of `eval_seeds`."""
+_SIDE_FACTOR = 2
+"""Likewise, of the results without limits, if the policy has learned under a node's."""
 _MIN_STEPS = 1_000_000
 """A shorter run has learned before the other process has any result."""
 Job = tuple[Any, ...]
@@ -35,11 +37,13 @@ Job = tuple[Any, ...]
 
 
 class _Rules:
-    """Plays what does not depend on the run's policy. All but `table` use the episodes of the verdict."""
+    """Plays what does not depend on the run's policy."""
 
     def __init__(self, run: RunConfig) -> None:
-        self._run = run
-        self._seed, self._episodes = run.eval_first_seed, VERDICT_FACTOR * run.eval_seeds
+        self._run, self._seed = run, run.eval_first_seed
+        self.served_episodes = VERDICT_FACTOR * run.eval_seeds
+        is_for_nodes = getattr(run.agents, "node_limits", "never") != "never"
+        self.verdict_episodes = _SIDE_FACTOR * run.eval_seeds if is_for_nodes else self.served_episodes
 
     def play(self, job: Job) -> Any:
         return getattr(self, job[0])(*job[1:])
@@ -48,10 +52,10 @@ class _Rules:
         return run_seeds(self._run, load(rule, seed=self._seed), self._run.eval_seeds, self._seed)
 
     def welfare(self, rule: str) -> Array:
-        return welfare_by_episode(self._run, load(rule, seed=self._seed), self._seed, self._episodes)
+        return welfare_by_episode(self._run, load(rule, seed=self._seed), self._seed, self.verdict_episodes)
 
     def served(self, deployment: Deployment) -> ServedResult:
-        return play_served(self._run, deployment, self._episodes, self._seed)
+        return play_served(self._run, deployment, self.served_episodes, self._seed)
 
     def best_rival(self) -> ServedResult:
         return self.served(rival_with_best_limits(self._run))
@@ -65,7 +69,7 @@ class Baselines:
         self._policies = {name: load(name, seed=run.eval_first_seed) for name in run.baselines}
         self._early: dict[Job, Any] = {}
         self._background = ExitStack()
-        self.verdict_episodes = VERDICT_FACTOR * run.eval_seeds
+        self.verdict_episodes, self.served_episodes = self._rules.verdict_episodes, self._rules.served_episodes
 
     @property
     def has_verdict(self) -> bool:
@@ -117,7 +121,7 @@ class Baselines:
         return replace(own, played={name: played[name] for name in (subject.name, *early)}), recorder.behaviour
 
     def welfare(self, rule: str) -> Array:
-        """This and the next two are on the episodes of the verdict."""
+        """On the episodes of the verdict."""
         return np.asarray(self._result("welfare", rule))
 
     def served(self, deployment: Deployment) -> ServedResult:
@@ -153,7 +157,9 @@ def evaluating_baselines(run: RunConfig) -> Iterator[Baselines]:
 
 def _score_in_background() -> None:
     """Use only idle CPU time. A job that warns is left to the run, whose user sees that."""
-    with suppress(AttributeError, OSError):  # only Linux has this policy
+    with suppress(AttributeError, OSError):  # only Linux has these
+        cpus = sorted(os.sched_getaffinity(0))
+        os.sched_setaffinity(0, [cpus[os.getpid() % len(cpus)]])  # otherwise the learner's threads crowd onto one CPU
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     parent, results, sys.stdout = os.getppid(), sys.stdout.buffer, sys.stderr
     run, jobs = pickle.load(sys.stdin.buffer)  # noqa: S301 - from our own parent
