@@ -25,7 +25,7 @@ from wwwserve.market.market_config import MarketConfig
 DOCS = Path(__file__).parent
 PAPER_TERMS = ("paper_", "central_", "dispatch_interval_s", "escrow", "duellists_judge", "min_judges")
 """Prefixes of the terms that only the paper's experiments change."""
-FIRST_POLICIES = ("ppo_router", "ppo_provider_v4", "ppo_fleet_v2")
+FIRST_POLICIES = ("ppo_waves", "ppo_provider_v4", "ppo_fleet_v2")
 COMMAND_GUIDES = {
     "train": "training.md",
     "evaluate": "metrics.md#protocol",

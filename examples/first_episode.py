@@ -10,7 +10,7 @@ import wwwserve
 os.environ.setdefault("RULES", "python")  # one episode ends long before the simulator would have compiled
 
 env = wwwserve.market_v4.parallel_env(providers=4)
-episode = wwwserve.play("ppo_router", env, seed=0)
+episode = wwwserve.play("ppo_waves", env, seed=0)
 print("minute  requests  missed  GPUs running")
 attained = missed = 0
 for step, actions in enumerate(episode, 1):

@@ -124,7 +124,8 @@ OPEN = Game(
         "ppo_provider_v3": "a node that trades, with a learned markup",
         "ppo_provider_v2": "a node that trades without a target attainment",
         "ppo_provider": "a market of providers that compete and set prices",
-        "ppo_router": "the default scenario, with a learned quote",
+        "ppo_router": "a market like the default scenario, with a quote from a long search",
+        "ppo_waves": "the default scenario: the policy of `make train`",
     },
 )
 GAMES = (OPEN, FLEET, ELASTIC, QUOTES, DISPATCH)

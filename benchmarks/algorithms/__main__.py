@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from benchmarks.algorithms.design import QUICK, TASKS, Budget
-from benchmarks.algorithms.jobs import FOLDER, RULES, Job, all_jobs, read
+from benchmarks.algorithms.jobs import FOLDER, REFERENCES, RULES, Job, all_jobs, read
 from benchmarks.measure import ROOT, command_line
 from wwwserve.agents.training.stored.run_state import locked
 from wwwserve.conf import ConfigError
@@ -32,7 +32,7 @@ def is_running(folder: Path) -> bool:
 
 def run(job: Job, path: Path, folder: Path, *, quick: bool) -> bool:
     """Do a job in a process of its own, and return whether it has succeeded."""
-    trainer = "" if job.algorithm == RULES else TASKS[job.task].algorithms[job.algorithm].trainer
+    trainer = "" if job.algorithm in {RULES, REFERENCES} else TASKS[job.task].algorithms[job.algorithm].trainer
     python = PYTHONS.get(trainer, Path(sys.executable))
     if not python.exists():
         print(f"{job.name}: needs {python}; run `make adapters`", file=sys.stderr)

@@ -12,6 +12,8 @@ SEARCH_SEED = 100
 INTERVAL_S = 20
 """Between decisions in training. Scores use the scenario's own interval."""
 ALL_HEADS = "accept", "forward", "commit", "price"
+FULL_TRAINING = "ppo_waves", "benchmarks/served/trained/seed_1", "benchmarks/served/trained/seed_2"
+"""The policies of `make train`."""
 
 OnUpdate = Callable[[int, Any], None]
 """Gets the agent-steps so far, and what `wwwserve.export` takes."""
@@ -52,6 +54,7 @@ class Task:
     algorithms: Mapping[str, Algorithm]
     team_share: float = 0.0
     has_owner_gain: bool = False
+    full_training: tuple[str, ...] = ()  # its policies by seed, which stand beside the algorithms with the best constants
 
 
 @dataclass(frozen=True)
@@ -114,12 +117,13 @@ TASKS = {
         {
             "sb3_ppo": Algorithm("SB3's PPO", "sb3", ALL_HEADS, SB3),
             "ippo": benchmarl("ippo", ALL_HEADS),
-            "ppo": Algorithm("`agents=ppo`", "built_in", ALL_HEADS, rate=0.004),
+            "ppo": Algorithm("`agents=ppo`", "built_in", ALL_HEADS, {"node_limits": "half"}, rate=0.004),
             "mappo": benchmarl("mappo", ("commit", "price")),
             "iql": benchmarl("iql", ("commit", "price")),
             "rllib_ppo": Algorithm("RLlib's PPO", "rllib", ALL_HEADS, RLLIB),
         },
         has_owner_gain=True,
+        full_training=tuple(f"{policy}+formula" for policy in FULL_TRAINING),
     ),
     "cooperating": Task(
         OPEN.version,

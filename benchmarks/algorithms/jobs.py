@@ -12,7 +12,7 @@ from benchmarks.algorithms.design import TASKS, Budget
 from wwwserve.agents.atomic_io import write_results
 
 FOLDER = Path("runs/algorithms")
-RULES, SEARCH = "rules", "search"
+RULES, REFERENCES, SEARCH = "rules", "references", "search"
 
 Results = dict[str, Any]
 """By the name of a job: its `inputs`, its commit, and what it has measured."""
@@ -20,10 +20,10 @@ Results = dict[str, Any]
 
 @dataclass(frozen=True)
 class Job:
-    """Scores the rules of a task, searches the learning rate of an algorithm, or trains and scores one seed."""
+    """Scores the rules or the references of a task, searches the learning rate of an algorithm, or trains and scores one seed."""
 
     task: str
-    algorithm: str  # or RULES
+    algorithm: str  # or RULES, or REFERENCES
     part: str = ""  # SEARCH, or the seed
 
     @property
@@ -35,7 +35,9 @@ class Job:
         task = TASKS[self.task]
         inputs = {"version": task.version, "rule": task.rule, **asdict(budget)}
         del inputs["seeds"]
-        if self.algorithm != RULES:
+        if self.algorithm == REFERENCES:
+            inputs["full_training"] = task.full_training
+        elif self.algorithm != RULES:
             algorithm = task.algorithms[self.algorithm]
             inputs |= {"team_share": task.team_share, "heads": algorithm.heads, "settings": algorithm.settings}
             if self.part == SEARCH:
@@ -54,6 +56,7 @@ class Job:
 def all_jobs(budget: Budget) -> Iterator[Job]:
     """In rounds, so that a study that is stopped early lacks seeds rather than algorithms."""
     yield from (Job(task, RULES) for task in TASKS)
+    yield from (Job(name, REFERENCES) for name, task in TASKS.items() if task.full_training)
     for parts in ((SEARCH, "0"), *([str(seed)] for seed in range(1, budget.seeds))):
         yield from (Job(name, algorithm, part) for name, task in TASKS.items() for algorithm in task.algorithms for part in parts)
 

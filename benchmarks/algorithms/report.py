@@ -8,7 +8,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, StrMethodFormatter
 
 from benchmarks.algorithms.design import ALL_HEADS, TASKS
-from benchmarks.algorithms.jobs import RULES, Job
+from benchmarks.algorithms.jobs import REFERENCES, RULES, Job
 from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED, SKY
@@ -56,9 +56,15 @@ def table(task: str, results: Found) -> str:
         rows.append(
             (leads.mean(), [algorithm.title, heads, *training, *scores(runs), " / ".join(f"{lead:+,.0f}" for lead in leads)])
         )
-    for name in (design.rule, "random"):
-        lead = _leads(results, task, [rules[name]], "welfare").mean()
-        rows.append((lead, [f"`{name}`", "", "", "", *scores([rules[name]]), ""]))
+    others = {f"`{name}`": [rules[name]] for name in (design.rule, "random")}
+    if references := results.get(Job(task, REFERENCES).name):
+        others["`make train`, all its steps"] = references["full_training"]
+        for goal, run in references["constants"].items():
+            others[f"`{run['name']}`, best for {goal}"] = [run]
+    for title, runs in others.items():
+        leads = _leads(results, task, runs, "welfare").mean(axis=1)
+        by_seed = " / ".join(f"{lead:+,.0f}" for lead in leads) if len(runs) > 1 else ""
+        rows.append((leads.mean(), [title, "", "", "", *scores(runs), by_seed]))
     columns = ["algorithm", "heads", "rate", "CPU min", "attainment", *keys, "lead by seed"]
     text = markdown(columns, [row for _, row in sorted(rows, key=lambda row: -row[0])])
     rule = rules[design.rule]

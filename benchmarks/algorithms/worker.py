@@ -2,6 +2,7 @@
 
 import sys
 import time
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,8 @@ import numpy as np
 
 import wwwserve
 from benchmarks.algorithms.design import QUICK, SEARCH_SEED, TASKS, TEST_SEED, VALIDATION_SEED, Budget, Task, Training
-from benchmarks.algorithms.jobs import RULES, SEARCH, Job, read, store
+from benchmarks.algorithms.jobs import REFERENCES, RULES, SEARCH, Job, read, store
+from benchmarks.baselines.search import best_constant
 from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.git_info import source
 from wwwserve.agents.training.stored.run_state import locked
@@ -41,6 +43,23 @@ def score(task: Task, name: str, episodes: int) -> dict[str, Any]:
     return scores
 
 
+def references(task: Task, budget: Budget) -> dict[str, Any]:
+    """Score the full training, and the constants that are best for the market and for one owner on validation episodes."""
+    simulation = simulation_of(task)
+
+    def reward(name: str, episodes: int, draw: int, *, is_owner: bool) -> float:
+        others, seats = (task.rule, {0: wwwserve.load(name)}) if is_owner else (name, {})
+        rewards = play_lineup(simulation, wwwserve.load(others), seats, VALIDATION_SEED + draw, episodes).rewards
+        return float(rewards[:, 0].sum() if is_owner else rewards.sum())
+
+    goals = {"the market": False, "the owner": True}
+    names = {goal: best_constant(partial(reward, is_owner=is_owner), is_quick=budget == QUICK) for goal, is_owner in goals.items()}
+    return {
+        "constants": {goal: {"name": name, **score(task, name, budget.test_episodes)} for goal, name in names.items()},
+        "full_training": [score(task, name, budget.test_episodes) for name in task.full_training],
+    }
+
+
 def train(training: Training, folder: Path, shares: tuple[float, ...], episodes: int) -> dict[str, Any]:
     """Export to `folder` and validate after each share of the steps. `cpu_s` leaves that time out, and the imports."""
     trainer = import_module(f"benchmarks.algorithms.trainers.{training.algorithm.trainer}")
@@ -68,6 +87,8 @@ def measure(job: Job, budget: Budget, inputs: dict[str, Any], folder: Path) -> d
             name: {"validation": validate(task, name, budget.search_episodes), **score(task, name, budget.test_episodes)}
             for name in (task.rule, "random")
         }
+    if job.algorithm == REFERENCES:
+        return references(task, budget)
     algorithm, policy = task.algorithms[job.algorithm], folder.resolve() / "policy"
     if job.part == SEARCH:
         trainings = [Training(task, algorithm, rate, budget.search_steps, SEARCH_SEED) for rate in algorithm.searched_rates]

@@ -39,8 +39,8 @@ METRICS = {
     "gpu_cost": ("GPU cost, %", 100, ".1f"),
 }
 """Label, scale and format."""
-LABELS = {"ppo_wwwserve": "make train"}
-"""The shipped policy of that name plays another game."""
+LABELS = {"ppo_wwwserve": "self-play PPO"}
+"""As `make train` of 0.16.0 gave it. The shipped policy of that name plays another game."""
 
 
 def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:

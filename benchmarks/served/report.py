@@ -93,12 +93,11 @@ def leaving_table(results: Found) -> str:
     labels = {RIVALS: "the rival", TRAINED: "`make train`", DEFAULT_NODES: "default nodes"}
     rows = []
     for market, row in results["markets"].items():
-        constant, rule, ppo = (gain_by_leaving(results, market, search) for search in ("constant", "rule", "ppo"))
+        constant, *others = (gain_by_leaving(results, market, search) for search in ("constant", "rule", "ppo", "continued"))
         levels = row["constant"]["chosen"].removeprefix("constant:")
-        rows.append([labels[market], f"{np.mean(row['reference']):,.0f}", f"{constant} `{levels}`", rule, ppo])
-    return markdown(
-        ["all others", "staying earns", "best constant", "the rival, tuned for the seat", "PPO, trained in the seat"], rows
-    )
+        rows.append([labels[market], f"{np.mean(row['reference']):,.0f}", f"{constant} `{levels}`", *others])
+    searches = "best constant", "the rival, tuned for the seat", "PPO from scratch", "PPO from their policy"
+    return markdown(["all others", "staying earns", *searches], rows)
 
 
 def verdict() -> str:
