@@ -27,6 +27,13 @@ def test_the_first_episode_prints_what_the_readme_shows_without_compiling_or_war
 
 
 @pytest.mark.e2e
+def test_the_tutorial_trains_exports_and_scores_a_best_response(tmp_path: Path) -> None:
+    [tutorial] = [example for example in LONG if example.page.endswith("exploit.md") and "STEPS" in example.text]
+    done = play(shortened(tutorial), tmp_path)
+    assert "and the response gains -" in done.stdout and "Warning" not in done.stderr, done.stderr
+
+
+@pytest.mark.e2e
 @pytest.mark.usefixtures("without_figures")
 def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
     [tutorial] = [example for example in LONG if example.page.endswith("algorithm.md") and "STEPS" in example.text]
