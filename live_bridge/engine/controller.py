@@ -317,6 +317,12 @@ class EngineController:
         elif former is STOPPING:
             self._end_stop()
 
+    def _assume(self, state: Observed) -> None:
+        """Take a state without the start or stop that entering it means: something else has changed the engine."""
+        self.observed = state
+        if state is STARTING:
+            self._entered_s = self._changed_s = self._clock.now()
+
     def _has_seen_whole_start(self, took_s: float) -> bool:
         """After a failed command, the start may have begun earlier."""
         return not self._action_error
@@ -439,7 +445,7 @@ class EngineController:
         self.count()
         self.settings, self._has_restart_failed = settings, False
         if self._needs_restart and self.observed is STOPPED and self._run_by.release == "sleep":
-            self.observed = UNKNOWN  # it may only be asleep
+            self._assume(UNKNOWN)  # it may only be asleep
         self._update_driver()
         if self._is_outdated and not self._can_restart:
             self._tell(f"engine {settings.label} still runs; its new command applies once it has stopped", logging.WARNING)

@@ -1,6 +1,6 @@
 """Describes a node's settings and engines for `wwwserve plan`, which reads them from the data folder."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -32,7 +32,11 @@ class DescriptionFile:
 
     def configure(self, settings: NodeSettings, engines: list[EngineController]) -> None:
         self._settings = describe_settings(settings)
-        self._engines = {engine: describe_engine(replace(engine.driver.settings, engine=engine.settings)) for engine in engines}
+        self._engines = {}
+        self.add(engines)
+
+    def add(self, engines: Iterable[EngineController]) -> None:
+        self._engines |= {engine: describe_engine(replace(engine.driver.settings, engine=engine.settings)) for engine in engines}
 
     def save(self) -> None:
         """Write the file if anything has changed."""

@@ -4,36 +4,36 @@ import asyncio
 import logging
 import random
 import statistics
-from collections.abc import Awaitable, Callable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from copy import copy
 from dataclasses import asdict, replace
 from functools import partial
 from itertools import product
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-from live_bridge.clock import Clock
-from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, default_miss_cost, engine_profile, load_profile
+from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, default_miss_cost, engine_profile
 from live_bridge.context import NodeContext
 from live_bridge.deployment.setup import advised_policy
 from live_bridge.engine.billing import Bill
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
-from live_bridge.engine.learner import ProfileLearner
+from live_bridge.engine.entries import Engine, Entry, Evidence, ListedEngine
+from live_bridge.engine.entries import start_fake_engine as start_fake_engine  # noqa: PLC0414 - programs import it from here
+from live_bridge.engine.learner import ProfileLearner, median_speed
 from live_bridge.engine.limits import limits_for
-from live_bridge.engine.monitor import EngineMonitor, monitor_of
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.periodic import cancel_all, every
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.replicas.replica_set import ReplicaSet
-from live_bridge.engine.replicas.slot import ReplicaSlot
 from live_bridge.engine.reserve import LearnedReserve, reserve_model_for
 from live_bridge.engine.state_file import StateFile
 from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.http.server import HttpServer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.training_terms import DEFAULT_RATE
@@ -47,14 +47,13 @@ from wwwserve.reserve_model import FALLBACK, FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
-Engine = TypeVar("Engine", bound=EngineController)
-_MATCHES: tuple[Callable[[EngineSettings], object], ...] = (
+_MATCHES: tuple[Evidence, ...] = (
     lambda engine: (engine.identity, engine.invocation),
     lambda engine: engine.label,
     lambda engine: engine.stop_command,
     lambda engine: engine.identity,
 )
-"""What shows that an entry of reloaded settings is an engine that the node has, the best evidence first."""
+"""What shows that an entry of reloaded settings is one that the node has, the best evidence first."""
 
 
 class EngineManager:
@@ -63,15 +62,17 @@ class EngineManager:
         self._node, self._runner, self._client, self._failed = node, node.runner, client, failed
         self.pool = EnginePool([])
         self.pool.discover = self._discover
+        self.pool.check_models = self._check_models
         self.on_change: Callable[[], None] = lambda: None
         """Called when an engine has started, or is removed."""
         self.engines: list[EngineController] = []
-        self.replica_sets: list[ReplicaSet] = []
+        self._entries: list[Entry] = []
         self._settings = node.settings  # the latest
         self._exits: dict[EngineController, AsyncExitStack] = {}  # also of those that are being removed
+        self._leaving: dict[EngineController, str] = {}  # those, with the identity of their entry
         self._capacity, self._shared_gpus = node.settings.capacity, node.settings.shared_gpus
         self._is_miss_cost_derived = node.settings.is_derived(MISS_COST)
-        self._state_file = StateFile(Path(node.settings.data_dir))
+        self.state_file = StateFile(Path(node.settings.data_dir))
         self._description = DescriptionFile(Path(node.settings.data_dir))
         self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self.tell)
         node.status.handover.engine_names = lambda: {engine.monitor.index: engine.settings.label for engine in self.engines}
@@ -99,22 +100,28 @@ class EngineManager:
         """
         for settings in self._node.settings.per_entry():
             await self._add_entry(settings)
-        for url in self._state_file.missing(engine.settings for engine in self.engines):
+        for url in self.state_file.missing(engine.settings for engine in self.engines):
             self.tell(f"engine {url} is no longer in the settings; if it still runs, stop it yourself", logging.WARNING)
         await asyncio.gather(*(engine.probe() for engine in self.engines))
         if errors := self.pool.resolve_aliases():
             raise UserError("\n".join(errors))
         self._set_limits(self._node.settings)
-        self._run(self.engines, self._node.settings)
-        for replicas in self.replica_sets:
-            replicas.start(self._failed)
+        self._take(self._node.settings)
+        self._run(self.engines)
+        for entry in self._entries:
+            entry.start(self._failed)
         self._reserve.restore(self._providers())
         self._is_open = True
 
     @property
+    def replica_sets(self) -> list[ReplicaSet]:
+        return [entry for entry in self._entries if isinstance(entry, ReplicaSet)]
+
+    @property
     def _present(self) -> list[EngineController]:
-        """The engines that the operator knows: all but the parked slots of replica sets."""
-        return [engine for engine in self.engines if not (isinstance(engine, ReplicaSlot) and engine.is_parked)]
+        """The engines that the operator knows, in the order in which they were added."""
+        known = {engine for entry in self._entries for engine in entry.engines}
+        return [engine for engine in self.engines if engine in known]
 
     def _providers(self) -> dict[str, OwnEngine]:
         return {engine.settings.label: engine.provider for engine in self.engines}
@@ -132,69 +139,60 @@ class EngineManager:
         if all(engine.error for engine in self.engines):
             raise UserError("\n".join(map(_describe_error, self.engines)))
 
+    def leave(self) -> None:
+        """See Entry.leave."""
+        for entry in self._entries:
+            entry.leave()
+
     async def close(self) -> None:
         if self._is_open:
             with suppress(OSError):  # a tick has reported it
-                self._state_file.save(self._present)
-        await asyncio.gather(*(replicas.close() for replicas in self.replica_sets))
+                self.state_file.save(self._present)
+        await asyncio.gather(*(entry.close() for entry in self._entries))
         await asyncio.gather(*(exits.aclose() for exits in self._exits.values()))
 
-    async def _add_entry(self, settings: NodeSettings) -> list[EngineController]:
-        node, exits, url = self._node, AsyncExitStack(), settings.engine.url
-        if settings.engine.is_replica_set:
-            return [*await self._add_replica_set(settings)]
-        if settings.engine.kind == "fake":
-            url, server = await start_fake_engine(settings, node.runner.clock)
-            exits.callback(server.close)
-        monitor = monitor_of(settings, self._client, url, node.runner.clock, node.metrics.reading)
-        return [self._add(settings, monitor, EngineController, exits)]
+    # -- for entries
 
-    async def _add_replica_set(self, settings: NodeSettings) -> list[ReplicaSlot]:
-        """A set that was paused stays so, whatever its size is now. One that was paused in part keeps its other engines."""
-        replicas = ReplicaSet(settings, self._node, self._client, self)
-        self.replica_sets.append(replicas)
-        count, were_paused = await replicas.open(), self._state_file.replicas(settings.engine)
-        if any(were_paused.values()):
-            count = max(count, *were_paused)
-        slots = [self._add_slot(replicas) for _ in range(count)]
-        for slot in slots if were_paused and all(were_paused.values()) else ():
-            self._runner.dispatch(on.EnginePaused(slot.monitor.index, is_paused=True))
-        return slots
+    async def _add_entry(self, settings: NodeSettings) -> Entry:
+        entry = (ReplicaSet if settings.engine.is_replica_set else ListedEngine)(settings, self._node, self._client, self)
+        await entry.open()
+        self._entries.append(entry)
+        return entry
 
-    def _add_slot(self, replicas: ReplicaSet) -> ReplicaSlot:
-        settings = replicas.settings.replica(len(replicas.all_slots) + 1)
-        slot = self._add(settings, replicas.next_monitor(), partial(ReplicaSlot, owner=replicas), AsyncExitStack())
-        replicas.all_slots.append(slot)
-        return slot
+    def run_added(self, engines: Sequence[EngineController], like: Sequence[EngineController]) -> None:
+        """Put further engines of a running entry into service, with the sizes and the speed of those that they are `like`."""
+        max_num_seqs = int(max(engine.provider.load.profile.max_num_seqs for engine in like))
+        for engine in engines:
+            address = engine.monitor.address
+            self.tell(f"engine {engine.settings.label} is added" + (f" at {address}" if address else ""))
+            self._runner.dispatch(on.EngineMeasured({"max_num_seqs": max_num_seqs}, engine.monitor.index))
+        self._description.add(engines)
+        self._run(engines)
+        self.note_new_monitors(engines, like)
 
-    def add_slot(self, replicas: ReplicaSet) -> None:
-        """Give a running replica set one more engine, with the sizes and the speed that its others have shown."""
-        max_num_seqs = max(slot.provider.load.profile.max_num_seqs for slot in replicas.all_slots)
-        slot = self._add_slot(replicas)
-        self.tell(f"engine {slot.settings.label} is added" + ("" if slot.is_vacant else f" at {slot.monitor.address}"))
-        self._runner.dispatch(on.EngineMeasured({"max_num_seqs": int(max_num_seqs)}, slot.monitor.index))
-        self._run([slot], self._settings)
-        self.note_new_replica(slot, replicas)
-
-    def note_new_replica(self, slot: ReplicaSlot, replicas: ReplicaSet) -> None:
-        self._learners[slot].follow(slot.monitor, [self._learners[one] for one in replicas.all_slots])
+    def note_new_monitors(self, engines: Sequence[EngineController], like: Sequence[EngineController]) -> None:
+        speed = median_speed(self._learners[one] for one in like)
+        for engine in engines:
+            self._learners[engine].follow(engine.monitor, speed)
         self.pool.resolve_aliases()
 
-    def _add(self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack) -> Engine:
+    def add(self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack) -> Engine:
+        """Add `settings.engine` to the pool and the scheduler, as it was before a restart."""
+        profile = engine_profile(settings.engine)
         taken = {0, *(engine.monitor.index for engine in self._exits)} if self.pool.monitors else set()
         index = min(set(range(len(self.pool.monitors) + 1)) - taken)
         monitor.index, monitor.settings = index, settings
         self.pool.add(monitor)
         if index:
-            self._runner.dispatch(on.EngineAdded(index, asdict(engine_profile(settings.engine)), shares_market=True))
+            self._runner.dispatch(on.EngineAdded(index, asdict(profile), shares_market=True))
             self._told.pop(index, None)
         engine = make(self._runner, monitor, EngineDriver(settings, self._client, monitor), self._bill, self.tell)
-        engine.on_serving = self._serving
+        engine.on_serving = partial(self._serving, engine)
         exits.push_async_callback(engine.close)
         self.engines.append(engine)
         self._exits[engine] = exits
-        self._profiles[engine] = engine_profile(settings.engine)
-        saved = self._state_file.entry(settings.engine)
+        self._profiles[engine] = profile
+        saved = self.state_file.entry(settings.engine)
         engine.start_s = saved.get("start_s", 0.0)
         engine.is_stopped_by_node = saved.get("is_stopped_by_node", False)
         if settings.engine.can_start or saved.get("is_paused"):  # others may come up with another model
@@ -203,6 +201,8 @@ class EngineManager:
             self._runner.dispatch(on.EnginePaused(index, is_paused=True))
             self.tell(f"engine {settings.engine.label} is paused; `live_bridge resume` ends that")
         return engine
+
+    # -- settings
 
     def _set_limits(self, settings: NodeSettings) -> None:
         capacity = self._capacity = settings.capacity
@@ -223,10 +223,12 @@ class EngineManager:
             )
         self._runner.dispatch(limits)
 
-    def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
-        """Describe all engines to the scheduler, and start the tasks of new ones, which have been probed."""
+    def _take(self, settings: NodeSettings) -> None:
         self._settings, self._shared_gpus = settings, settings.shared_gpus
         self._description.configure(settings, self.engines)
+
+    def _run(self, added: Sequence[EngineController]) -> None:
+        """Describe all engines to the scheduler, and start the tasks of new ones, which have been probed."""
         for engine in added:
             is_stopped = not (engine.is_up or engine.provider.is_paused or self._capacity.dry_run)
             if is_stopped and engine.settings.is_on_demand(self._shared_gpus):
@@ -240,48 +242,43 @@ class EngineManager:
             learner = ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s, replicas)
             self._learners[engine] = learner
             for work in (engine.run, learner.learn):  # the first runs forever, and is restarted after an error
-                task = asyncio.create_task(every(self._runner, settings.tick_s, work, self._failed))
+                task = asyncio.create_task(every(self._runner, self._settings.tick_s, work, self._failed))
                 self._exits[engine].push_async_callback(cancel_all, [task])
 
     def _replica_learners(self, engine: EngineController) -> list[ProfileLearner]:
         models = engine.monitor.models.keys()
         return [learner for one, learner in self._learners.items() if one is not engine and models & one.monitor.models.keys()]
 
-    def _serving(self) -> None:
-        self.describe()
+    def _serving(self, engine: EngineController) -> None:
+        self.describe([engine])
         self.on_change()
 
-    def _match(self, fresh: NodeSettings) -> tuple[dict[EngineController, NodeSettings], list[NodeSettings]]:
-        """Return the new settings of each engine that stays, and the entries to add. A replica set is known by its URL."""
-        kept: dict[EngineController, NodeSettings] = {}
+    def _match(self, fresh: NodeSettings) -> tuple[dict[Entry, NodeSettings], list[NodeSettings]]:
+        """Return the new settings of each entry that stays, and those of the entries to add."""
+        kept: dict[Entry, NodeSettings] = {}
         new = fresh.per_entry()
-        for replicas in self.replica_sets:
-            if entry := next((one for one in new if one.engine.identity == replicas.settings.engine.identity), None):
-                new.remove(entry)
-                kept |= dict.fromkeys(replicas.all_slots, entry)
-        for key, engine in product(_MATCHES, [engine for engine in self.engines if not engine.settings.is_replica_set]):
-            single = (one for one in new if not one.engine.is_replica_set)
-            settings = next((one for one in single if key(one.engine) == key(engine.settings) != []), None)
-            if settings and engine not in kept:
+        for evidence, entry in product(_MATCHES, self._entries):
+            settings = next((one for one in new if entry.is_described_by(one.engine, evidence)), None)
+            if settings and entry not in kept:
                 new.remove(settings)
-                kept[engine] = settings
+                kept[entry] = settings
         return kept, new
 
     def check_aliases(self, fresh: NodeSettings) -> None:
         """Raise a UserError for new aliases that a start would refuse, as far as the engines' models are known."""
         monitors = []
-        for engine, settings in self._match(fresh)[0].items():
-            old, new = engine.settings, settings.engine
-            if new.is_replica_set or (new.identity, new.invocation) == (old.identity, old.invocation):
+        for entry, settings in self._match(fresh)[0].items():
+            old, new = entry.settings.engine, settings.engine
+            for engine in entry.all_engines if (new.identity, new.invocation) == (old.identity, old.invocation) else ():
                 monitors.append(copy(engine.monitor))
                 monitors[-1].settings = settings
         if errors := [error for error in EnginePool(monitors).resolve_aliases() if error not in self._alias_errors]:
             raise UserError("; ".join(errors))
 
     async def until_addable(self, fresh: NodeSettings) -> None:
-        """Wait for the removal of any engine that these settings add again."""
+        """Wait for the removal of any entry that these settings add again."""
         identities = {settings.engine.identity for settings in self._match(fresh)[1]}
-        while any(engine.settings.identity in identities and engine not in self.engines for engine in self._exits):
+        while not identities.isdisjoint(self._leaving.values()):
             await asyncio.sleep(_POLL_S)
 
     async def reload(self, fresh: NodeSettings, read_models: Callable[[], Awaitable[None]]) -> list[str]:
@@ -289,33 +286,34 @@ class EngineManager:
         await self.until_addable(fresh)
         self._set_limits(fresh)  # first, since a dry run forbids restarts
         kept, new = self._match(fresh)
-        leaving = [engine for engine in self.engines if engine not in kept]
+        leaving = [entry for entry in self._entries if entry not in kept]
         waiting: list[str] = []
-        for engine, settings in kept.items():
-            if not engine.settings.is_replica_set:
-                engine.configure(_applied(engine.settings, settings.engine, self._profiles[engine], waiting))
-        staying = [replicas for replicas in self.replica_sets if replicas.all_slots[0] in kept]
-        for replicas in staying:
-            first = replicas.all_slots[0]
-            replicas.configure(kept[first], _applied(replicas.settings.engine, kept[first].engine, self._profiles[first], waiting))
-        for replicas in [replicas for replicas in self.replica_sets if replicas not in staying]:
-            self.replica_sets.remove(replicas)
-            await replicas.close()
-            self.tell(f"replica set {replicas.label} is no longer in the settings; its replicas stay as they are")
-        added = [engine for settings in new for engine in await self._add_entry(settings)]
+        for entry, settings in kept.items():
+            applied = _applied(entry.settings.engine, settings.engine, self._profiles[entry.all_engines[0]], waiting)
+            entry.configure(replace(settings, engine=applied))
+        entries = [await self._add_entry(settings) for settings in new]
+        added = [engine for entry in entries for engine in entry.all_engines]
         await asyncio.gather(*(engine.probe() for engine in added))
         for engine in added:
             self.tell(f"engine {engine.settings.label} is added")
-        for engine in leaving:
+        for entry in leaving:
+            await self._remove_entry(entry)
+        self._take(fresh)
+        self._run(added)
+        for entry in entries:
+            entry.start(self._failed)
+        await read_models()
+        return waiting
+
+    async def _remove_entry(self, entry: Entry) -> None:
+        await entry.close(is_removed=True)
+        self._entries.remove(entry)
+        for engine in entry.all_engines:
             self.engines.remove(engine)
             self._learners.pop(engine, None)
             del self._profiles[engine]
+            self._leaving[engine] = entry.settings.engine.identity
             self._node.spawn(self._remove(engine))
-        self._run(added, fresh)
-        for replicas in self.replica_sets[len(staying) :]:
-            replicas.start(self._failed)
-        await read_models()
-        return waiting
 
     async def _remove(self, engine: EngineController) -> None:
         """Drain an engine, and release it if its settings say how. A new one that may replace it starts first."""
@@ -331,7 +329,7 @@ class EngineManager:
         while node.queued:  # the offers that it had accepted
             await asyncio.sleep(_POLL_S)
         await self._exits[engine].aclose()
-        del self._exits[engine]
+        del self._exits[engine], self._leaving[engine]
         self.tell(f"engine {engine.settings.label} is removed" + ("" if is_released else f", and may still run: {engine.error}"))
 
     @property
@@ -346,8 +344,8 @@ class EngineManager:
             return self.miss_cost
         return self._capacity.miss_cost
 
-    def describe(self) -> None:
-        """Tell the scheduler what has changed of the engines' settings, start times and models."""
+    def describe(self, engines: Sequence[EngineController] | None = None) -> None:
+        """Tell the scheduler what has changed of the settings, start times and models of these engines, by default of all."""
         errors = self.pool.resolve_aliases()
         for error in errors:
             if error not in self._alias_errors:
@@ -356,10 +354,10 @@ class EngineManager:
         mean = statistics.fmean(engine.settings.cost_per_hour for engine in self.engines) or 1.0
         miss_cost_per_hour = HOUR_S * (self._own_miss_cost or 0.0) or mean * (self._capacity.miss_worth_s or 1.0)
         markup = self._drawn_markup if self._capacity.markup is None else self._capacity.markup
+        on_gpus = [engine for engine in self._exits if engine.settings.gpu is not None]
         for engine in self._exits:
-            others = [one for one in self._exits if one is not engine and one.settings.gpu is not None]
-            engine.rivals = [one for one in others if one.settings.gpu == engine.settings.gpu]
-        for engine in self.engines:
+            engine.rivals = [one for one in on_gpus if one is not engine and one.settings.gpu == engine.settings.gpu]
+        for engine in self.engines if engines is None else [one for one in engines if one not in self._leaving]:
             monitor, settings = engine.monitor, engine.settings
             gpu = str(settings.gpu) if settings.gpu in self._shared_gpus else ""
             event = on.EngineConfigured(
@@ -382,8 +380,8 @@ class EngineManager:
 
     def look(self) -> None:
         """Tell the scheduler of engines that have fallen silent, or answer again."""
-        for replicas in self.replica_sets:
-            replicas.reconcile()
+        for entry in self._entries:
+            entry.look()
         for engine in [*self._exits]:
             engine.look()
 
@@ -395,7 +393,7 @@ class EngineManager:
         self._check_target()
         self._check_objectives()
         self._reserve.tick(self._providers())
-        self._state_file.save(self._present)
+        self.state_file.save(self._present)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
         self.save_description()
@@ -405,12 +403,15 @@ class EngineManager:
 
     def _report_hits(self) -> None:
         """Replicas get one share of cache hits: it belongs to their traffic, and a released one measures none."""
+        by_models: dict[tuple[str, ...], list[EngineController]] = defaultdict(list)
         for engine in self.engines:
-            replicas = [one for one in self.engines if one.provider.models == engine.provider.models]
+            by_models[tuple(engine.provider.models)].append(engine)
+        for replicas in by_models.values():
             weights = [one.provider.node.experience + 1e-9 for one in replicas]
             share = round(statistics.fmean([one.monitor.hit_share for one in replicas], weights), 2)
-            if share != engine.provider.node.hit_share:
-                self._runner.dispatch(on.CacheMeasured(engine.monitor.index, share))
+            for engine in replicas:
+                if share != engine.provider.node.hit_share:
+                    self._runner.dispatch(on.CacheMeasured(engine.monitor.index, share))
 
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""
@@ -449,6 +450,9 @@ class EngineManager:
             await asyncio.sleep(_POLL_S)
         return []
 
+    async def _check_models(self) -> None:
+        await asyncio.gather(*(entry.check_models() for entry in self._entries))
+
     # -- for the operator
 
     async def pause(self, name: str | None, *, is_paused: bool) -> str:
@@ -456,8 +460,9 @@ class EngineManager:
 
         errors   UserError
         """
-        engines = [one for one in self._present if name is None or name.rstrip("/") in (one.settings.label, one.settings.url)]
-        engines += [slot for replicas in self.replica_sets if replicas.label == name for slot in replicas.engines]
+        wanted = name and name.rstrip("/")
+        whole = {engine for entry in self._entries if wanted in (None, entry.label) for engine in entry.engines}
+        engines = [one for one in self._present if one in whole or wanted in (one.settings.label, one.settings.url)]
         if not engines:
             raise UserError(
                 f"ENGINE: the node has no {name!r}; {suggest(str(name), (one.settings.label for one in self._present))}"
@@ -466,7 +471,7 @@ class EngineManager:
             if engine.provider.is_paused != is_paused:
                 self._runner.dispatch(on.EnginePaused(engine.monitor.index, is_paused))
                 self.tell(f"engine {engine.settings.label} is {'paused' if is_paused else 'resumed'}")
-        self._state_file.save(self._present)
+        self.state_file.save(self._present)
         results = await asyncio.gather(*(engine.until_released() for engine in engines))
         if failed := [engine for engine, is_released in zip(engines, results, strict=True) if not is_released]:
             raise UserError("\n".join(f"engine {engine.settings.label} may still run: {engine.error}" for engine in failed))
@@ -495,18 +500,6 @@ class EngineManager:
     def tell(self, text: str, level: int = logging.INFO) -> None:
         LOG.log(level, text)
         self._node.history.event(text)
-
-
-async def start_fake_engine(settings: NodeSettings, clock: Clock) -> tuple[str, HttpServer]:
-    """Start a fake engine in this process; return its URL and the server to close. The model is named after its profile."""
-    from live_bridge.engine.fake.server import FakeEngineServer
-
-    model = Path(settings.engine.profile).name.removesuffix(".yaml")
-    profile = load_profile(settings.engine.profile)
-    engine = FakeEngineServer(profile, clock, model, settings.engine.fake_seed, wake_s=profile.start_s)
-    server = HttpServer(engine.handle)
-    port = await server.listen("127.0.0.1", 0)
-    return f"http://127.0.0.1:{port}", server
 
 
 def _report(engine: EngineController) -> dict[str, Any]:

@@ -90,6 +90,11 @@ def _usual_s(profile: EngineProfile) -> float:
     return float(prefill_s(profile, 0, 500) + 500 * decode_s(profile, 1, 750))
 
 
+def median_speed(learners: Iterable["ProfileLearner"]) -> EngineProfile | None:
+    learned = sorted(filter(None, (one.learned_profile for one in learners)), key=_usual_s)
+    return learned[(len(learned) - 1) // 2] if learned else None
+
+
 class ProfileLearner:
     """Follows one engine. If the settings fix its profile, it only compares."""
 
@@ -129,15 +134,14 @@ class ProfileLearner:
         for engine in engines:
             engine.on_request = self._end_trial
 
-    def follow(self, engine: EngineMonitor, siblings: Iterable["ProfileLearner"]) -> None:
-        """Follow another replica in the same place, beginning at the median speed that its siblings have shown."""
+    def follow(self, engine: EngineMonitor, speed: EngineProfile | None) -> None:
+        """Follow another replica in the same place, beginning at the speed that its siblings have shown, if any."""
         self._end_trial()
         self._engines, self._hits = [engine], CacheHits()
         self._surprises.clear()
         engine.on_request = self._end_trial
-        if learned := sorted(filter(None, (one.learned_profile for one in siblings)), key=_usual_s):
-            median = learned[(len(learned) - 1) // 2]
-            self._guess = self._profile = replace(self._guess, **{name: getattr(median, name) for name in COSTS})
+        if speed:
+            self._guess = self._profile = replace(self._guess, **{name: getattr(speed, name) for name in COSTS})
             self._tell(self._profile)
 
     @property

@@ -30,6 +30,8 @@ class EnginePool:
         self.health = Health()
         self.discover: Callable[[str], Awaitable[list[str]]] | None = None
         """Waits until an engine lists a model, or none that starts can; returns the engines that are down and might have it."""
+        self.check_models: Callable[[], Awaitable[None]] | None = None
+        """Waits until the lists of models that the node only remembers are read again, where that is due."""
         for index, engine in enumerate(engines):
             engine.index = index
 

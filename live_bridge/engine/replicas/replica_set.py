@@ -7,47 +7,32 @@ that of a released one. Slots are reused, which bounds files, metric series and 
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import replace
+from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from live_bridge.config import EngineSettings, NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.engine.driver import scale
+from live_bridge.engine.entries import Entry, EntryOwner, Evidence
 from live_bridge.engine.monitor import engine_key
 from live_bridge.engine.periodic import cancel_all, every
-from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.replicas.discovery import LOOKUP_S, Discovery, ReplicaMonitor
 from live_bridge.engine.replicas.scaler import Scaler
 from live_bridge.engine.replicas.slot import ReplicaSlot
 from live_bridge.engine.states import Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.scheduler.events import EnginePaused
 
 _PROBE_S = 0.25
 """Wall-clock seconds for which a change of addresses waits for probes, so that a new replica can replace an old one at once."""
 
 
-class Fleet(Protocol):
-    pool: EnginePool
-
-    def add_slot(self, replicas: "ReplicaSet") -> None: ...
-
-    def note_new_replica(self, slot: ReplicaSlot, replicas: "ReplicaSet") -> None: ...
-
-    def describe(self) -> None: ...
-
-    def tell(self, text: str, level: int) -> None: ...
-
-
-class ReplicaSet:
-    def __init__(self, settings: NodeSettings, node: NodeContext, client: HttpClient, fleet: Fleet) -> None:
-        """Take the node's settings with this set's entry as `engine`.
-
-        errors   UserError
-        """
-        self.settings, self._node, self._client, self._fleet = settings, node, client, fleet
+class ReplicaSet(Entry):
+    def __init__(self, settings: NodeSettings, node: NodeContext, client: HttpClient, fleet: EntryOwner) -> None:
+        """Raise a UserError if the file with the engine's key cannot be read."""
+        super().__init__(settings, node, client, fleet)
         self.all_slots: list[ReplicaSlot] = []
         self.scaler = Scaler(lambda replicas: scale(self.settings, replicas), node.runner.clock, self._tell, self.wake)
         self.is_scaled = self._should_scale
@@ -61,8 +46,8 @@ class ReplicaSet:
         self._last_wanted = self._max_replicas
 
     @property
-    def label(self) -> str:
-        return self.settings.engine.label
+    def all_engines(self) -> list[ReplicaSlot]:
+        return self.all_slots
 
     @property
     def engines(self) -> list[ReplicaSlot]:
@@ -86,30 +71,41 @@ class ReplicaSet:
 
     # -- life cycle
 
-    async def open(self) -> int:
-        """Find the replicas that run; return the number of slots to begin with."""
+    def is_described_by(self, engine: EngineSettings, evidence: Evidence) -> bool:
+        """It is known by its URL alone."""
+        return engine.identity == self.settings.engine.identity
+
+    async def open(self) -> None:
+        """A set that was paused stays so, whatever its size is now. One that was paused in part keeps its other engines."""
         await self._discovery.look_up()
         self._discovery.update()
         await asyncio.gather(*(monitor.probe() for monitor in self._spares))
         self._discovery.update()
-        return self._max_replicas if self.is_scaled else max(sum(monitor.is_listed for monitor in self._spares), 1)
+        count = self._max_replicas if self.is_scaled else max(sum(monitor.is_listed for monitor in self._spares), 1)
+        were_paused = self._fleet.state_file.replicas(self.settings.engine)
+        if any(were_paused.values()):
+            count = max(count, *were_paused)
+        slots = [self._add_slot() for _ in range(count)]
+        for slot in slots if were_paused and all(were_paused.values()) else ():
+            self._node.runner.dispatch(EnginePaused(slot.monitor.index, is_paused=True))
 
-    def next_monitor(self) -> ReplicaMonitor:
-        """Return what a new slot begins with."""
+    def _add_slot(self) -> ReplicaSlot:
         spare = self._best_spare()
-        if spare is None:
-            return self._monitor_at(None)
-        self._use(spare)
-        return spare
+        if spare:
+            self._use(spare)
+        settings = self.settings.replica(len(self.all_slots) + 1)
+        slot = self._fleet.add(settings, spare or self._monitor_at(None), partial(ReplicaSlot, owner=self), AsyncExitStack())
+        self.all_slots.append(slot)
+        return slot
 
     def start(self, failed: Callable[[BaseException], None]) -> None:
         runner = self._node.runner
         rounds = self._look_up, self._follow_slots  # the second runs forever, and is restarted after an error
         self._tasks = [asyncio.create_task(every(runner, LOOKUP_S * runner.clock.time_scale, work, failed)) for work in rounds]
 
-    def configure(self, settings: NodeSettings, engine: EngineSettings) -> None:
-        """Take reloaded settings, of which `engine` are those that apply to this entry."""
-        was_dry_run, self.settings = self.settings.capacity.dry_run, replace(settings, engine=engine)
+    def configure(self, settings: NodeSettings) -> None:
+        was_dry_run, engine = self.settings.capacity.dry_run, settings.engine
+        super().configure(settings)
         with suppress(UserError):  # the reload has checked the file
             self._headers = engine_key(self.settings)
         for monitor in self._spares:
@@ -122,8 +118,10 @@ class ReplicaSet:
             self.scaler.ask(self._max_replicas)  # bring back what the node has stopped
         self.wake()
 
-    async def close(self) -> None:
+    async def close(self, *, is_removed: bool = False) -> None:
         """Leave the number of replicas as it is."""
+        if is_removed:
+            self._fleet.tell(f"replica set {self.label} is no longer in the settings; its replicas stay as they are", logging.INFO)
         tasks, self._tasks, self.is_scaled = self._tasks, [], False
         await cancel_all([*tasks, *self._probes.values()])
         await self.scaler.close()
@@ -142,7 +140,7 @@ class ReplicaSet:
         while True:
             await self._woken.wait()
             self._woken.clear()
-            self.reconcile()
+            self.look()
 
     async def _look_up(self) -> None:
         await self._discovery.look_up()
@@ -153,12 +151,12 @@ class ReplicaSet:
                 self._probes[monitor].add_done_callback(partial(self._end_probe, monitor))
         if self._probes:
             await asyncio.wait(self._probes.values(), timeout=_PROBE_S)
-        self.reconcile()
+        self.look()
 
     def _end_probe(self, monitor: ReplicaMonitor, _probe: object) -> None:
         del self._probes[monitor]
 
-    def reconcile(self) -> None:
+    def look(self) -> None:
         """Move slots and replicas towards each other, and their number towards the wanted one."""
         if not self._tasks:
             return
@@ -214,14 +212,17 @@ class ReplicaSet:
             if is_surplus and not slot.is_parked:
                 slot.park()
                 self.wake()
+        former, added = [*self.all_slots], []
         while not self.engines or (self._lacks_engine() and not is_paused):
             parked = next((slot for slot in self.all_slots if slot.is_parked), None)
             if parked is None:
-                self._fleet.add_slot(self)
+                added.append(self._add_slot())
                 continue
             if not self.is_scaled:
                 self._swap(parked, self._best_spare())
             parked.unpark(is_released=self.is_scaled)
+        if added:
+            self._fleet.run_added(added, like=former)
 
     def _lacks_engine(self) -> bool:
         if self.is_scaled:
@@ -253,7 +254,7 @@ class ReplicaSet:
     def _monitor_at(self, address: str | None) -> ReplicaMonitor:
         node = self._node
         monitor = ReplicaMonitor(self.settings, self._client, node.runner.clock, self._headers, node.metrics.reading, address)
-        monitor.replica_set, monitor.on_failure = self, self.reconcile
+        monitor.replica_set, monitor.on_failure = self, self.look
         if sibling := self._sibling() or next((slot.monitor for slot in self.all_slots), None):
             monitor.resemble(sibling)
         if address is not None:
@@ -290,7 +291,7 @@ class ReplicaSet:
             self._keep(former)
         self._fleet.pool.swap(former, monitor)
         slot.take(monitor)
-        self._fleet.note_new_replica(slot, self)
+        self._fleet.note_new_monitors([slot], like=self.all_slots)
 
     # -- for the operator
 

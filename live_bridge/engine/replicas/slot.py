@@ -110,13 +110,13 @@ class ReplicaSlot(EngineController):
         monitor.requests = former.requests
         former.interrupt()
         if self.is_vacant and self._can_start and self.observed in (SERVING, SILENT):  # requests wait for its replacement
-            self._started_from, self.observed = self.observed, STARTING
-            self._entered_s = self._changed_s = self._clock.now()
+            self._started_from = self.observed
+            self._assume(STARTING)
 
     def abort_stop(self) -> None:
         """The node has lost its say in the number of replicas."""
         if self.observed is STOPPING:
-            self.observed = UNKNOWN
+            self._assume(UNKNOWN)
 
     async def until_released(self) -> bool:
         await super().until_released()
@@ -127,13 +127,14 @@ class ReplicaSlot(EngineController):
 
     def park(self) -> None:
         self.count()
-        self.is_parked, self.observed = True, STOPPED
+        self.is_parked = True
+        self._assume(STOPPED)
         self._runner.dispatch(on.EnginePaused(self.monitor.index, is_paused=True))
 
     def unpark(self, *, is_released: bool) -> None:
         self.count()
         self.is_parked = False
-        self.observed = STOPPED if is_released else UNKNOWN
+        self._assume(STOPPED if is_released else UNKNOWN)
         self._runner.dispatch(on.EnginePaused(self.monitor.index, is_paused=False))
         if is_released:
             self._runner.dispatch(on.EngineStopped(self.monitor.index))
