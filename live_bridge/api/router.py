@@ -16,6 +16,7 @@ from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.replicas.replica_set import ReplicaSet
+from live_bridge.execution.json_size import too_many_values
 from live_bridge.execution.request import MESSAGES, PATHS
 from live_bridge.factory import LedgerHandle
 from live_bridge.http.server import Response, new_request_id, send_error
@@ -121,13 +122,22 @@ class Router:
                 advice = "its operator can list that website in api.cors_origins"
                 text = f"origin: a node without API keys does not serve pages of {origin[:100].decode('latin-1')}; {advice}"
                 send_error(response, 403, text, "foreign_origin")
-            else:
+            elif not self._refuse_many_values(request.body, response):
                 response.drops_comments = not self._node.settings.api.stream_comments
                 await answer(request, response, user)
         elif len(request.body) > LIMITS.max_body_bytes and path not in (EXECUTE, JUDGE):  # anybody can send these
             send_error(response, 413, f"only a request for an engine may exceed {LIMITS.max_body_bytes} bytes", "body_too_large")
+        elif path != EXECUTE and self._refuse_many_values(request.body, response):  # work is checked once it is unpacked
+            return
         elif self._intercept is None or not await self._intercept(request, response):
             await self._handle_others(request, response, key)
+
+    def _refuse_many_values(self, body: bytes, response: Response) -> bool:
+        reason = too_many_values(body, self._node.settings.limits.max_body_mb)
+        if reason:
+            self._node.metrics.http_error("body_too_large")
+            send_error(response, 413, reason, "body_too_large")
+        return bool(reason)
 
     def _is_foreign_page(self, origin: bytes, request: Request) -> bool:
         """Return whether any website could have sent a request: browsers post plain text without asking first.

@@ -28,6 +28,7 @@ from live_bridge.execution.attempt import (
 from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Encoder, is_header
 from live_bridge.execution.job import ABANDONED_STARTS, NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.json_size import too_many_values
 from live_bridge.execution.outcome import has_cost_no_work
 from live_bridge.execution.request import (
     ALL_USAGE,
@@ -425,6 +426,8 @@ class DelegationServer:
 
         errors   BadRequestError if the work differs from its offer, or this node does not allow it
         """
+        if reason := too_many_values(request.body, self._body_bytes >> 20):
+            raise BadRequestError(413, reason, "body_too_large")
         offer, fields = sale.offer, restricted_fields(request.path, request.body)
         facts = _facts(request, offer)
         if sale.ask.signature and NO_LIMIT in fields - offer.fields:
@@ -700,7 +703,7 @@ def _with_output_limit(request: Request, tokens: int, engine_kind: str) -> bytes
 def work_of(body: bytes) -> tuple[str, Request, object] | None:
     """Split a work message into its id, the client's request and the proof of payment; None if it is malformed."""
     size = int.from_bytes(body[:4], "big")
-    match parse_json_or_none(body[4 : 4 + size]):
+    match None if too_many_values(head := body[4 : 4 + size], 0) else parse_json_or_none(head):
         case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in ROUTES:
             if all(is_header(pair) for pair in pairs):
                 # engines take options from other headers, too
