@@ -59,6 +59,8 @@ Arguments = list[str | int | float]
 _ENGINE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 _COMMANDS = ("launch_command", "start_command", "stop_command", "scale_command")
 _CANNOT_STOP = "the node cannot stop the engine; set start_command and stop_command, or launch_command and `release: stop`"
+MAX_REPLICAS = 200
+"""Engines of one replica set. Each weighs all others in its observation, so that work grows with their square."""
 OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
 ELASTIC_POLICY = FLEET.policy_without_target
@@ -398,7 +400,7 @@ class LimitSettings:
     max_body_mb: Some
     header_timeout_s: Positive
     body_timeout_s: Positive
-    keepalive_timeout_s: Positive
+    keepalive_timeout_s: Seconds
     max_connections: Some
     max_waiting: Some | None
     shutdown_grace_s: Seconds
@@ -566,7 +568,7 @@ class NodeSettings:
 
     def _replicas(self) -> list["NodeSettings"]:
         is_entry = self.engine.is_replica_set and not isinstance(self.engine, ReplicaSettings)
-        return [self.replica(number + 1) for number in range(self.engine.max_replicas or 1)] if is_entry else []
+        return [self.replica(number + 1) for number in range(min(self.engine.max_replicas or 1, MAX_REPLICAS))] if is_entry else []
 
     def replica(self, number: int) -> "NodeSettings":
         """Return these settings with one replica of `engine` in its place."""

@@ -274,7 +274,7 @@ class Node:
         self.models.load(self._data_dir)
         self._cleanup.callback(self.models.save, self._data_dir)
         self.periodic = PeriodicTasks(node, self.engines, report_states=self.fleet.look)
-        self.fleet.on_change = lambda: self.spawn(self._read_models())
+        self.fleet.on_change = self.models.update
         self.node_status.show_engines(self.fleet.report)
         if self.engines.alive or any(engine.models for engine in self.engines.monitors):  # otherwise peers answer meanwhile
             await self._read_models()
@@ -520,6 +520,7 @@ class Node:
     async def _drain(self, server: HttpServer) -> None:
         """Accept no more requests, announce the shutdown, and let running requests finish."""
         self.node_status.draining = True
+        self.fleet.leave()
         server.draining = True  # a balancer moves only new connections to another node
         until = time.monotonic() + self.settings.limits.shutdown_grace_s
         self.history.event("shutting down: new requests are rejected, running ones finish")

@@ -51,7 +51,7 @@ engine:
   start_command: []                           # arguments of a command that starts the engine, such as [docker, start, vllm]; it may stay in the foreground
   stop_command: []                            # and of one that stops it
   scale_command: []                           # with a dns+ url: arguments of a command that sets the number of replicas, such as [kubectl, scale, deployment/vllm, "--replicas={replicas}"]
-  max_replicas: null                          # the largest number that it is given
+  max_replicas: null                          # the largest number that it is given; a node uses at most 200
   release: null                               # stop | sleep (vLLM's sleep mode; a fake engine wakes in its profile's start_s) | never; null = stop with a stop_command or scale_command, otherwise never
   start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
   stop_timeout_s: 120                         # s (wall clock) that a stop may take
@@ -122,7 +122,7 @@ limits:
   max_queue_mb: 1024                          # of the bodies of all requests that arrive, wait or run
   header_timeout_s: 60                        # s (wall clock) to send the headers; a busy batch client opens its connections long before
   body_timeout_s: 30                          # s (wall clock) in which a body must grow by 1 kB/s
-  keepalive_timeout_s: 75                     # s (wall clock) for which an idle connection is kept
+  keepalive_timeout_s: 75                     # s (wall clock) for which an idle connection is kept; 0 = each response closes it
   max_connections: 32768                      # connections at once
   max_waiting: 30000                          # requests of a tier and more urgent ones that wait for an engine; null = reject none, not even late ones
   reject_late: null                           # slo_s is a deadline also for requests that name no tier; null = if you set service_tier or its slo_s

@@ -28,6 +28,7 @@ from live_bridge.execution.request import (
     has_remote_media,
     read_object,
     with_fields,
+    with_listed_model,
 )
 from live_bridge.execution.retry import RetryBudget, repeats
 from live_bridge.execution.tracer import NO_TRACER, Tracer
@@ -146,17 +147,18 @@ class EngineClient:
             return reply.status, await reply.body(MOST_BODY)
 
     async def models(self) -> dict[str, dict[str, Any]] | None:
-        """Return the engines' entries for GET /v1/models by name, each with the longest context; None if none is known.
-
-        An engine that does not list its models now, such as a released one, keeps its former ones.
-        """
+        """Read the engines' models, and return `known_models`. One that does not list them now keeps its former ones."""
         engines = self._engines.listed
         asked = [engine for engine in engines if engine.is_in_service and (engine.alive or len(engines) == 1)]
         await asyncio.gather(*(engine.read_models(self._headers) for engine in asked))
+        return self.known_models()
+
+    def known_models(self) -> dict[str, dict[str, Any]] | None:
+        """Return the engines' entries for GET /v1/models by name, each with the longest context; None if none is known."""
         self._engines.resolve_aliases()
         models: dict[str, dict[str, Any]] = {}
         longest: dict[str, int] = {}
-        for engine in engines:
+        for engine in self._engines.listed:
             for name, entry in engine.offered_models().items():
                 if engine.context(name) > longest.get(name, -1):
                     models[name], longest[name] = entry, engine.context(name)
@@ -168,7 +170,7 @@ class EngineClient:
         errors   HttpError
         """
         engine = engine or self._engines.pick(model=str(read_object(body).get("model", "")))
-        body = _without_alias(body, engine)
+        body = with_listed_model(path, JSON, body, engine.aliases)
         url, headers = engine.root + path, [*JSON, *(engine.headers or self._headers)]
         with (
             engine.in_use(),
@@ -207,11 +209,13 @@ class EngineClient:
         errors   HttpError
         """
         engine = engine or self._engines.pick()
+        if engine.may_be_stranger:
+            raise ConnectFailed(f"{engine.root}: it has stopped answering, and lookups of its name fail")
         return await self._client.request(
             request.method,
             f"{engine.root}{request.path}?{request.query}",
             request.headers + (engine.headers or self._headers),
-            _without_alias(request.body, engine),
+            with_listed_model(request.path, request.headers, request.body, engine.aliases),
             address=engine.address,
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,
@@ -314,8 +318,7 @@ class EngineClient:
 
     async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         engine = self._engines.engine_of(job)
-        attempt = job.begin_attempt(engine.index)
-        attempt.endpoint = engine.endpoint
+        attempt = engine.begin_attempt(job)
         execution = engine.executions[job] = Execution()
         execution.start_s = now()
         engine.in_flight += 1
@@ -336,8 +339,6 @@ class EngineClient:
             engine.in_flight -= 1
             del engine.executions[job]
             engine.record_speed(job, execution.start_s)
-            if attempt.is_aborted and engine.address:  # DNS lists a pod for a moment after it has been told to stop
-                engine.note_draining(job)
             self._engines.record(attempt, engine)
         return attempt
 
@@ -370,7 +371,7 @@ class EngineClient:
                 answer = 404, JSON, json.dumps(error_body(job.path, 404, text, "model_not_found")).encode()
                 job.attempt.fail(Failure.INVALID, "", 404, answer)
                 return
-            body = _without_alias(body, engine)
+            body = with_listed_model(job.path, job.headers, body, engine.aliases)
         if job.sink is not None:  # a peer could make its work late, and claim a refund
             job.priority = self.priority_of(job.headers, body, job.facts.tier)
         headers, body = self.with_tier(job.headers, body, job.priority)
@@ -392,13 +393,6 @@ class EngineClient:
             await read_answer(reply, job, sink, now, usage, engine)
         if job.attempt.failure is Failure.DROPPED and repeats(job.attempts) == 1:
             await self._explain_drop(engine, job)
-
-
-def _without_alias(body: bytes, engine: EngineMonitor) -> bytes:
-    """Name the model of a request as the engine lists it."""
-    name = read_object(body).get("model") if engine.aliases else None
-    listed = engine.aliases.get(name) if isinstance(name, str) else None
-    return body if listed is None else with_fields(body, b'"model":' + json.dumps(listed).encode())
 
 
 def with_priority(body: bytes, tier: int) -> bytes:

@@ -31,7 +31,7 @@ def describe_faults(pool: EnginePool) -> str:
             fault = faults[-1]
             what = f"answers with status {fault.status}" if fault.status else "gives no answer"
             model = f" for {fault.model!r}" if fault.model else ""
-            texts.append(f"engine {engine.label} ({engine.root}) {what} on {fault.path}{model}")
+            texts.append(f"engine {engine.label} ({engine.endpoint or engine.root}) {what} on {fault.path}{model}")
     return f"{'; '.join(texts)}; retries have served these requests; check the engine's log and settings" if texts else ""
 
 

@@ -23,12 +23,13 @@ from live_bridge.engine.shared_probe import PROBE_GAP_S, SharedProbe
 from live_bridge.engine.speed import Measured
 from live_bridge.errors import UserError
 from live_bridge.execution.aborts import has_aborted_choice, is_drain_error
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, is_proxy_error
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, Attempt, is_proxy_error
 from live_bridge.execution.canary import short_canary
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import EMBEDDINGS, PATHS, READING, ROUTES, TOKENIZING, with_fields
 from live_bridge.http.client import HttpClient
-from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
+from live_bridge.http.connecting import lookup_failure
+from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers, parse_url
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = logging.getLogger(__name__)
@@ -232,6 +233,8 @@ class EngineMonitor:
 
     async def read_models(self, headers: Headers | None = None) -> None:
         """Read the engine's models; if it does not list them now, the former ones stay."""
+        if self.may_be_stranger:
+            return
         with suppress(OSError, ValueError, KeyError, TypeError):
             status, body = await self.ask(self.root + self.adapter.models_path, MODELS_S, headers)
             if status == 200:
@@ -248,6 +251,9 @@ class EngineMonitor:
         """Return the context length of one of its models in tokens; 0 = unknown."""
         length = self.models.get(self.aliases.get(model, model), {}).get("max_model_len")
         return length if isinstance(length, int) else 0
+
+    def begin_attempt(self, job: InFlightRequest) -> Attempt:
+        return job.begin_attempt(self.index)
 
     @contextmanager
     def in_use(self) -> Iterator[None]:
@@ -492,6 +498,8 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
+            if serves and self.may_be_stranger:
+                await self._check_identity()
             if serves and (self.is_draining or self._is_doubted):
                 await self._send_canaries()
         except ConnectFailed as error:
@@ -512,6 +520,19 @@ class EngineMonitor:
             self.is_draining = False
             self._end_doubt()
             self.gone()
+
+    @property
+    def may_be_stranger(self) -> bool:
+        """Whether its address has been free, and no lookup can tell whose it is now."""
+        return not self.alive and bool(self.models) and lookup_failure(parse_url(self.root).host) is not None
+
+    async def _check_identity(self) -> None:
+        """Raise ConnectFailed unless the server has one of the engine's models."""
+        status, body = await self._ask_models()
+        with suppress(ValueError, KeyError, TypeError):
+            if status == 200 and not self.models.keys().isdisjoint(self.adapter.models(body)):
+                return
+        raise ConnectFailed(f"{self.root}: lookups of its name fail, and its former address has other models now; check DNS")
 
     def _log_change(self) -> None:
         if self.alive != self._was_alive and self.is_in_service:

@@ -6,7 +6,7 @@ The body is forwarded unchanged, except for the fields that `with_fields` sets.
 import json
 import math
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import orjson
@@ -44,7 +44,7 @@ ROUTES = {
 _REMOTE_MEDIA = re.compile(rb'(?:url|"image|"video|"audio)":"(?!data:)')
 _OPTIONAL = b'"tools"', b'"response_format"', b'logprobs"', b'"image', b'"video', b'audio"', b'"audio'
 MAX_FEATURES = 64
-_FORM_MODEL = re.compile(rb'; name="model"\r\n(?:[^\r\n]{1,200}\r\n){0,4}\r\n([^\r\n]{1,200})\r\n')
+_FORM_MODEL = re.compile(rb'; ?name=(?:"model"|model)\r\n(?:[^\r\n]{1,200}\r\n){0,4}\r\n([^\r\n]{1,200})\r\n')
 FORECAST_HEADER = b"x-expected-output-tokens"
 """Header with the client's own estimate of the answer's length; it is not forwarded to the engine."""
 BYTES_PER_TOKEN = 4
@@ -81,6 +81,7 @@ KEEP_BYTES = 4 << 20
 """Part of an answer that is kept for a judge."""
 _FAST_BYTES = 1 << 20
 """Longest body for orjson, which reserves 12 times its size, and crashes the process if a memory limit refuses that."""
+_EMOJI, _MAX_ESCAPED = re.compile(rb"\xf0(?<!\\\xf0)[\x90-\xbf][\x80-\xbf]{2}"), 10_000
 
 
 class BadRequestError(ValueError):
@@ -123,7 +124,7 @@ def parse_request(
     forecast       returns the length of an answer from its tier and limit, where the request states none
     errors   BadRequestError
     """
-    if _form_type(request):
+    if _form_type(request.path, request.headers):
         named = _FORM_MODEL.search(request.body)
         return RequestInfo(MEDIA_TOKENS, 1, False, named[1].decode(errors="replace") if named else "", 1, default_tier)
     body = read_object(request.body)
@@ -158,22 +159,43 @@ def parse_request(
     )
 
 
-def _form_type(request: Request) -> bytes:
+def _form_type(path: str, headers: Headers) -> bytes:
     """Return the content type of a form with a file, such as audio; empty for other requests."""
-    kind = b"" if request.path in PATHS else request.header(b"content-type") or b""
+    kind = b"" if path in PATHS else header_of(headers, b"content-type") or b""
     return kind if kind.lower().startswith(b"multipart/") else b""
+
+
+def with_listed_model(path: str, headers: Headers, body: bytes, aliases: Mapping[str, str]) -> bytes:
+    """Replace an alias in a request by the name under which its engine lists the model."""
+    if not aliases:
+        return body
+    if not _form_type(path, headers):
+        name = read_object(body).get("model")
+        listed = aliases.get(name) if isinstance(name, str) else None
+        return body if listed is None else with_fields(body, b'"model":' + json.dumps(listed).encode())
+    named = _FORM_MODEL.search(body)
+    if named is None or (listed := aliases.get(named[1].decode(errors="replace"))) is None:
+        return body
+    return b"".join((memoryview(body)[: named.start(1)], listed.encode(), memoryview(body)[named.end(1) :]))
 
 
 def read_object(body: bytes) -> dict[str, Any]:
     """Parse a JSON object as Python's engines do, which take NaN and half a surrogate pair, too; {} for anything else."""
     try:
         try:
-            found = orjson.loads(body) if len(body) <= _FAST_BYTES else json.loads(body)
+            found = orjson.loads(body) if len(body) <= _FAST_BYTES else _read_long(body)
         except orjson.JSONDecodeError:
             found = json.loads(body)
     except (ValueError, RecursionError):
         return {}
     return found if isinstance(found, dict) else {}
+
+
+def _read_long(body: bytes) -> Any:
+    """Escape a few emoji first: one would make the decoded body four times as large, and not only its own string."""
+    if not body.isascii() and json.detect_encoding(body) == "utf-8":
+        body = _EMOJI.sub(lambda match: json.dumps(match[0].decode())[1:-1].encode(), body, _MAX_ESCAPED)
+    return json.loads(body)
 
 
 def write_object(content: dict[str, Any]) -> bytes:
@@ -379,7 +401,7 @@ def passed_in(headers: Headers) -> Headers:
 def engine_headers(request: Request) -> Headers:
     """As `passed_in`; a form keeps its content type."""
     headers = passed_in(request.headers)
-    if kind := _form_type(request):
+    if kind := _form_type(request.path, request.headers):
         headers[0] = b"content-type", kind
     return headers
 

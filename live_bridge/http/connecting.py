@@ -50,6 +50,7 @@ class _Resolver:
     def __init__(self) -> None:
         self._lookups: dict[str, tuple[asyncio.Future[list[str]], float]] = {}  # with their start times
         self._known: dict[str, list[str]] = {}
+        self.failures: dict[str, str] = {}  # of the names whose latest lookup has had no answer
 
     async def resolve(self, host: str, patience_s: float) -> list[str]:
         loop = asyncio.get_running_loop()
@@ -67,8 +68,12 @@ class _Resolver:
     def _record(self, host: str, lookup: asyncio.Future[list[str]]) -> None:
         del self._lookups[host]
         error = None if lookup.cancelled() else lookup.exception()
-        if lookup.cancelled() or (isinstance(error, socket.gaierror) and error.errno in (socket.EAI_AGAIN, socket.EAI_FAIL)):
+        if lookup.cancelled():
             return
+        if isinstance(error, socket.gaierror) and error.errno in (socket.EAI_AGAIN, socket.EAI_FAIL):
+            remember(self.failures, host, str(error))
+            return
+        self.failures.pop(host, None)
         self._known.pop(host, None)
         if error is None:
             remember(self._known, host, lookup.result())
@@ -101,6 +106,12 @@ async def resolve(host: str, patience_s: float = STAGGER_S) -> list[str]:
     if is_ip_address(host):
         return [host]
     return await _RESOLVERS.setdefault(asyncio.get_running_loop(), _Resolver()).resolve(host, patience_s)
+
+
+def lookup_failure(host: str) -> str | None:
+    """Return the error of the latest lookup if the name server has failed it. The name's addresses are then only remembered."""
+    resolver = _RESOLVERS.get(asyncio.get_running_loop())
+    return resolver.failures.get(host) if resolver else None
 
 
 async def connect_first(

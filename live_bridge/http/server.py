@@ -286,6 +286,7 @@ class Connection(asyncio.Protocol):
         self._arriving = 0
 
     def _on_request(self, request: Request, keep_alive: bool, http_1_0: bool) -> None:
+        keep_alive = keep_alive and self.server.limits.keepalive_timeout_s > 0.0
         response = Response(self, request.method, request.headers, keep_alive=keep_alive, http_1_0=http_1_0)
         response.path = request.path
         if self._response is None:

@@ -78,7 +78,7 @@ _OF_REPLICA_SETS = (
     ("wanted_replicas", "wanted", "Replicas that the node wants; absent without scale_command, and in a dry run."),
     ("running_replicas", "running", "Replicas that the name lists, and that answer."),
     ("max_replicas", "max_replicas", "The setting max_replicas; absent without it."),
-    ("fault", "has_error", "1 while a replica stays pending, scale_command fails, or another autoscaler sets the number."),
+    ("fault", "has_error", "1 while `replica_sets` in /status has an error, such as a pending replica or failing lookups."),
 )
 _OF_CAPACITY = {
     "demand": "Capacity that the current demand takes, in average engines of the market or the fleet.",

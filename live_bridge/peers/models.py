@@ -126,6 +126,10 @@ class ModelCatalog:
         if models is not None:
             self.own = models
 
+    def update(self) -> None:
+        """Take the models that the engines have last listed, without asking them."""
+        self.own = self._engine.known_models() or self.own
+
     def context(self, name: str) -> int:
         """Return the context length of a model of the engine in tokens; 0 = unknown."""
         length = self.own[name].get("max_model_len") if name in self.own else 0
@@ -168,6 +172,9 @@ class ModelCatalog:
         engines = self._engine.engines
         if name not in self.own and not engines.lists(name):
             await self.refresh()  # engines load LoRA adapters while they run
+        if engines.check_models and not (name in self.own or engines.lists(name) or self._is_expected(name)):
+            await engines.check_models()
+            self.update()
         if self.is_of_peers(name) and self._is_expected(name):
             raise BadRequestError(503, f"model: {self._describe_absence(name)}", "no_executor")
         reason = self._why_gone(name) if self.is_of_peers(name) else ""

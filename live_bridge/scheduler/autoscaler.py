@@ -23,6 +23,7 @@ FIRST_DEMAND_S = 10.0
 """Time from the market's first demand until a provider follows its policy, which has to see the demand first."""
 FIRST_REQUEST_S = 1.0
 """Time that a started engine keeps a shared GPU for its first request, which may have waited for its list of models."""
+_BILLS = dtype_of(Bills)
 _IDLE_RATE = 1e-4
 """Requests per s below which an engine has had no recent users, as in merit_order.survey."""
 
@@ -51,9 +52,9 @@ class Autoscaler:
             engine.node.ignores_outliers = int(self.limits.ignores_outliers)
             engine.node.make_or_buy = int(self.limits.make_or_buy) if engine.world.terms[0].payment_rule > 0 else make_or_buy.OFF
             if not engine.node.make_or_buy:
-                clear_fields(engine.node, dtype_of(Bills))
+                clear_fields(engine.node, _BILLS)
             engine.write_flags()
-        models = (model for engine in engines for model in engine.models)
+        models = dict.fromkeys(model for engine in engines for model in engine.models)
         self.all = FleetState(
             node=[engine.node for engine in engines],
             engine=[engine.load.record for engine in engines],

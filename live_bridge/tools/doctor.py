@@ -19,6 +19,7 @@ from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
 from live_bridge.config import (
     DNS_PREFIX,
+    MAX_REPLICAS,
     NETWORK_FILE,
     EngineSettings,
     NodeSettings,
@@ -254,7 +255,7 @@ class Doctor:
             return f"{text}, wanted: {report['wanted']}, at most: {report['max_replicas']}"
         if not report and engine.max_replicas and not settings.capacity.dry_run:
             caveat = f"; {discovery.host} has no address, which is right only if it is scaled to zero" if discovery.error else ""
-            return f"{text}; the node will ask for {engine.max_replicas}{caveat}"
+            return f"{text}; the node will ask for {min(engine.max_replicas, MAX_REPLICAS)}{caveat}"
         if not running:
             raise UserError(discovery.error or "no replica answers; start one, or check the port in engine.url")
         return f"{text}; the node only routes"

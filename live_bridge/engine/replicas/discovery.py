@@ -5,10 +5,13 @@ import math
 from collections.abc import Callable
 
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings
+from live_bridge.config import MAX_REPLICAS, NodeSettings
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.execution.attempt import Attempt
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RESPONSES
 from live_bridge.http.client import HttpClient
-from live_bridge.http.connecting import resolve
+from live_bridge.http.connecting import lookup_failure, resolve
 from live_bridge.http.types import EventCounter, Headers, parse_url
 
 LOOKUP_S = 1.0
@@ -29,6 +32,11 @@ class ReplicaMonitor(EngineMonitor):
         self.is_listed = False
         """Whether its address counts as one of the name's."""
         self.found_s = clock.now()
+        self.asked_s: dict[str, float] = {}
+        """When it last got a request for each of its models."""
+        self.stored_s = -math.inf
+        """When it last stored a response."""
+        self._reads_first_models = False
         self._is_gone = address is None
         self._was_alive = address is not None
 
@@ -39,7 +47,7 @@ class ReplicaMonitor(EngineMonitor):
 
     @property
     def is_probed(self) -> bool:
-        return self.probed_s > -math.inf
+        return self.probed_s > -math.inf and not self._reads_first_models
 
     @property
     def rank(self) -> tuple[bool, bool, bool]:
@@ -52,6 +60,19 @@ class ReplicaMonitor(EngineMonitor):
         self.stores, self.stores_until_s = sibling.stores, sibling.stores_until_s
         if self.address is None:
             self._use(sibling.adapter)
+
+    def begin_attempt(self, job: InFlightRequest) -> Attempt:
+        attempt = super().begin_attempt(job)
+        attempt.endpoint = self.endpoint
+        self.asked_s[self.listed_name(job.facts.model)] = self._clock.now()
+        if job.is_pinned and job.path == RESPONSES:
+            self.stored_s = self._clock.now()
+        return attempt
+
+    def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
+        super().record_speed(job, start_s)
+        if job.attempt.is_aborted and self.address:  # DNS lists a pod for a moment after it has been told to stop
+            self.note_draining(job)
 
     async def poll(self) -> None:
         if self.address is None:
@@ -68,7 +89,9 @@ class ReplicaMonitor(EngineMonitor):
         has_answered = self.answered_s > -math.inf
         await self.poll()
         if self.serves and not has_answered:
+            self._reads_first_models = True
             await self.read_models()
+            self._reads_first_models = False
 
 
 class Discovery:
@@ -77,41 +100,62 @@ class Discovery:
         self.monitors: dict[str, ReplicaMonitor] = {}
         self.error: str | None = None
         """Why the latest lookup gave no address."""
+        self.is_name_server_down = False
+        self.ignored = 0
+        """Addresses beyond MAX_REPLICAS."""
         self._monitor_at = monitor_at
         self._addresses: list[str] = []
 
     @property
+    def serving(self) -> list[ReplicaMonitor]:
+        return [monitor for monitor in self.monitors.values() if monitor.is_listed and monitor.alive]
+
+    @property
     def running(self) -> int:
-        return sum(monitor.is_listed and monitor.alive for monitor in self.monitors.values())
+        return len(self.serving)
 
     async def look_up(self) -> None:
+        """While the name server fails, the former addresses stay."""
         try:
-            self._addresses = await asyncio.wait_for(resolve(self.host, LOOKUP_S), 2.0 * LOOKUP_S)
-            self.error = None
+            addresses, reason = await asyncio.wait_for(resolve(self.host, LOOKUP_S), 2.0 * LOOKUP_S), None
         except (OSError, UnicodeError) as error:
-            self._addresses = []
-            reason = str(error) or "the name server does not answer"
-            self.error = f"{self.host} has no address: {reason}; check the name, and that a replica is ready"
+            addresses, reason = [], str(error) or "the name server does not answer"
+        failure = lookup_failure(self.host)
+        self.is_name_server_down = failure is not None
+        if failure and addresses:
+            self.error = f"lookups of {self.host} fail: {failure}; the node uses only the replicas that it knows; check DNS"
+            return
+        self.error = reason and f"{self.host} has no address: {reason}; check the name, and that a replica is ready"
+        addresses = sorted(addresses, key=lambda address: address not in self.monitors)
+        versions = [[address for address in addresses if (":" in address) == is_v6] for is_v6 in (False, True)]
+        self._addresses = [address for version in versions for address in version[:MAX_REPLICAS]]
+        self.ignored = max(max(map(len, versions)) - MAX_REPLICAS, 0)
 
-    def update(self, *, expects_none: bool = False) -> None:
+    def update(self, *, expected: int | None = None) -> None:
         """Decide which addresses count: those of one IP version, since a host may have one of each.
 
-        Former addresses that answer stay until a new one does, unless the node `expects_none`.
+        Former addresses that answer stay until a new one does, unless none is `expected`. While the name server is down, those
+        that the node has given up by scaling down never count again.
         """
+        expects_none = expected == 0
+        if self.is_name_server_down and expected is not None and expected < len(self._addresses):
+            self._addresses = [address for address in self._addresses if self._is_any_alive([address])]
         versions = [[address for address in self._addresses if (":" in address) == is_v6] for is_v6 in (False, True)]
         chosen = max(versions, key=lambda addresses: (self._is_any_alive(addresses), len(addresses)))
         is_confirmed = self._is_any_alive(chosen)
         for address in chosen if is_confirmed else self._addresses:
             if address not in self.monitors:
                 self.monitors[address] = self._monitor_at(address)
+        listed = set(chosen)
         for address, monitor in self.monitors.items():
             stays = monitor.is_listed and monitor.alive and not (is_confirmed or expects_none)
-            monitor.is_listed = address in chosen or stays
+            monitor.is_listed = address in listed or stays
 
     def _is_any_alive(self, addresses: list[str]) -> bool:
         return any(self.monitors[address].alive for address in addresses if address in self.monitors)
 
     def has_left(self, monitor: ReplicaMonitor) -> bool:
         """Return whether nothing more can come of an address. One of the other IP version is a fallback while none answers."""
-        is_fallback = monitor.address in self._addresses and not self._is_any_alive(self._addresses)
-        return not (monitor.is_listed or monitor.in_flight or is_fallback)
+        if monitor.is_listed or monitor.in_flight:
+            return False
+        return monitor.address not in self._addresses or self._is_any_alive(self._addresses)

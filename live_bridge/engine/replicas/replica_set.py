@@ -6,19 +6,21 @@ that of a released one. Slots are reused, which bounds files, metric series and 
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any
 
-from live_bridge.config import EngineSettings, NodeSettings
+from live_bridge.config import MAX_REPLICAS, EngineSettings, NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.engine.driver import scale
 from live_bridge.engine.entries import Entry, EntryOwner, Evidence
 from live_bridge.engine.monitor import engine_key
 from live_bridge.engine.periodic import cancel_all, every
 from live_bridge.engine.replicas.discovery import LOOKUP_S, Discovery, ReplicaMonitor
-from live_bridge.engine.replicas.scaler import Scaler
+from live_bridge.engine.replicas.in_use import why_needed
+from live_bridge.engine.replicas.scaler import MAX_PAUSE_S, Scaler
 from live_bridge.engine.replicas.slot import ReplicaSlot
 from live_bridge.engine.states import Wanted
 from live_bridge.errors import UserError
@@ -27,6 +29,10 @@ from live_bridge.scheduler.events import EnginePaused
 
 _PROBE_S = 0.25
 """Wall-clock seconds for which a change of addresses waits for probes, so that a new replica can replace an old one at once."""
+_LOOKUP_PATIENCE_S = 10.0
+"""Wall-clock seconds after which failing lookups are reported."""
+_FIRST_CHECK_PAUSE_S = 120.0
+"""Market seconds after a start for a model that no replica had. It doubles with each further one."""
 
 
 class ReplicaSet(Entry):
@@ -44,6 +50,12 @@ class ReplicaSet(Entry):
         self._tasks: list[asyncio.Task[None]] = []
         self._woken = asyncio.Event()
         self._last_wanted = self._max_replicas
+        self.why_kept: str | None = None
+        """Why the number must not fall now. The orchestrator may end any replica."""
+        self._is_leaving = self._checks_models = False
+        self._next_check_s, self._check_pause_s = -math.inf, _FIRST_CHECK_PAUSE_S
+        self._failing_since_s = math.inf  # of lookups
+        self._problems: dict[str, str] = {}  # by kind, beside that of the scaler
 
     @property
     def all_engines(self) -> list[ReplicaSlot]:
@@ -58,12 +70,16 @@ class ReplicaSet(Entry):
         return sum(slot.holds_replica or slot.wanted is Wanted.RUNNING for slot in self.engines)
 
     @property
+    def has_stand_in(self) -> bool:
+        return any(slot.provider.node.overdue for slot in self.all_slots)
+
+    @property
     def _unpaused(self) -> list[ReplicaSlot]:
         return [slot for slot in self.engines if not slot.provider.is_paused]
 
     @property
     def _max_replicas(self) -> int:
-        return self.settings.engine.max_replicas or 0
+        return min(self.settings.engine.max_replicas or 0, MAX_REPLICAS)
 
     @property
     def _should_scale(self) -> bool:
@@ -84,7 +100,7 @@ class ReplicaSet(Entry):
         count = self._max_replicas if self.is_scaled else max(sum(monitor.is_listed for monitor in self._spares), 1)
         were_paused = self._fleet.state_file.replicas(self.settings.engine)
         if any(were_paused.values()):
-            count = max(count, *were_paused)
+            count = min(max(count, *were_paused), MAX_REPLICAS)
         slots = [self._add_slot() for _ in range(count)]
         for slot in slots if were_paused and all(were_paused.values()) else ():
             self._node.runner.dispatch(EnginePaused(slot.monitor.index, is_paused=True))
@@ -118,6 +134,31 @@ class ReplicaSet(Entry):
             self.scaler.ask(self._max_replicas)  # bring back what the node has stopped
         self.wake()
 
+    async def check_models(self) -> None:
+        """Start a replica if none runs: the operator may have changed their model. Wait for the first that starts."""
+        now = self._node.runner.clock.now()
+        if not self.is_scaled or self._discovery.running or not self._unpaused:
+            return
+        if not self.wanted and now >= self._next_check_s:
+            self._checks_models = True
+            self._next_check_s = now + self._check_pause_s
+            self._check_pause_s = min(2.0 * self._check_pause_s, MAX_PAUSE_S)
+            self._unpaused[0].start_now()
+        models = self.all_slots[0].monitor.models.keys()
+        while self._awaits_first_replica:
+            await asyncio.sleep(_PROBE_S)
+        if (sibling := self._sibling()) and sibling.models.keys() != models:
+            self._next_check_s, self._check_pause_s = -math.inf, _FIRST_CHECK_PAUSE_S
+
+    @property
+    def _awaits_first_replica(self) -> bool:
+        is_starting = any(slot.wanted is Wanted.RUNNING and not slot.is_late for slot in self.engines)
+        return self.is_scaled and is_starting and self._sibling() is None
+
+    def leave(self) -> None:
+        """Only its successor sets the number from now on."""
+        self._is_leaving = True
+
     async def close(self, *, is_removed: bool = False) -> None:
         """Leave the number of replicas as it is."""
         if is_removed:
@@ -144,7 +185,7 @@ class ReplicaSet(Entry):
 
     async def _look_up(self) -> None:
         await self._discovery.look_up()
-        self._discovery.update(expects_none=self.scaler.count == 0)
+        self._discovery.update(expected=self.scaler.count)
         for monitor in self._spares:
             if monitor not in self._probes:
                 self._probes[monitor] = asyncio.create_task(monitor.probe())
@@ -160,16 +201,18 @@ class ReplicaSet(Entry):
         """Move slots and replicas towards each other, and their number towards the wanted one."""
         if not self._tasks:
             return
-        self._discovery.update(expects_none=self.scaler.count == 0)
+        self._discovery.update(expected=self.scaler.count)
         if self.is_scaled != self._should_scale:
             self._switch_mode()
         self._assign()
         self._resize()
         self._share()
+        self._protect()
         for slot in self.engines:
             slot.step()
-        if self.is_scaled:
+        if self.is_scaled and not self._is_leaving:
             self._scale()
+        self._report_problems()
         for monitor in [*filter(self._discovery.has_left, self._spares)]:
             self._spares.remove(monitor)
             self._fleet.pool.forget(monitor)
@@ -227,7 +270,7 @@ class ReplicaSet(Entry):
     def _lacks_engine(self) -> bool:
         if self.is_scaled:
             return len(self.engines) < self._max_replicas
-        return self._best_spare() is not None
+        return len(self.engines) < MAX_REPLICAS and self._best_spare() is not None
 
     def _share(self) -> None:
         """Keep slots without a replica up to date with the others."""
@@ -238,16 +281,50 @@ class ReplicaSet(Entry):
             if slot.is_vacant and not (slot.is_parked or self.is_scaled):
                 slot.monitor.error = self._discovery.error
 
+    def _protect(self) -> None:
+        """Keep the scheduler from releasing an engine while the end of some replica would be a loss."""
+        self._checks_models = self._checks_models and self._awaits_first_replica
+        serving, reason = self._discovery.serving, None
+        if self._checks_models:
+            reason = "a request names a model that its former replicas did not have"
+        elif self.is_scaled and serving and self.scaler.has_lost(len(serving)):
+            reason = "a replica has ended, and none has taken its place yet"
+        elif self.is_scaled and len(serving) > 1:
+            reason = why_needed(serving, self.settings, self._node.runner.clock.now())
+        has_changed = (reason is None) != (self.why_kept is None)
+        self.why_kept = reason
+        if has_changed:
+            self._fleet.describe(self.all_slots)
+
     def _scale(self) -> None:
         self._last_wanted = self.wanted
         errors = (f"{one.address}: {one.error}" for one in self._spares if one.is_listed and one.error and not one.alive)
         self.scaler.step(
             self._last_wanted,
             self._discovery.running,
-            is_overdue=any(slot.is_vacant and slot.provider.node.overdue for slot in self.engines),
+            is_overdue=any(slot.is_late for slot in self.engines),
             surplus_s=self.settings.engine.stop_timeout_s * self._node.runner.clock.time_scale,
             hint=next(errors, ""),
         )
+
+    def _report_problems(self) -> None:
+        """A name has no address while the node waits for a first replica, or wants none."""
+        discovery, clock = self._discovery, self._node.runner.clock
+        is_usual = self.is_scaled and not discovery.running and not (discovery.is_name_server_down and self.scaler.count)
+        self._failing_since_s = min(self._failing_since_s, clock.now()) if discovery.error and not is_usual else math.inf
+        problems = {}
+        if clock.to_wall_seconds(clock.now() - self._failing_since_s) > _LOOKUP_PATIENCE_S:
+            problems["lookup"] = str(discovery.error)
+        advice = f"a node uses at most {MAX_REPLICAS}; give the others their own name and node"
+        if (self.settings.engine.max_replicas or 0) > MAX_REPLICAS:
+            problems["size"] = f"max_replicas is {self.settings.engine.max_replicas}, but {advice}"
+        elif discovery.ignored:
+            problems["size"] = f"{discovery.host} has {MAX_REPLICAS + discovery.ignored} addresses, but {advice}"
+        for kind in problems.keys() - self._problems.keys():
+            self._tell(problems[kind], logging.WARNING)
+        if "lookup" in self._problems and not discovery.error:
+            self._tell("lookups work again", logging.INFO)
+        self._problems = problems
 
     # -- replicas
 
@@ -267,7 +344,7 @@ class ReplicaSet(Entry):
         return max(serving, key=lambda monitor: monitor.found_s, default=None)
 
     def _best_spare(self) -> ReplicaMonitor | None:
-        usable = [one for one in self._spares if one.is_listed and (one.alive if self.is_scaled else one.is_probed)]
+        usable = [one for one in self._spares if one.is_listed and one.is_probed and (one.alive or not self.is_scaled)]
         return min(usable, key=lambda monitor: monitor.rank, default=None)
 
     def _keep(self, monitor: ReplicaMonitor) -> None:
@@ -302,7 +379,7 @@ class ReplicaSet(Entry):
             "wanted": self._last_wanted if self._max_replicas and not self.settings.capacity.dry_run else None,
             "running": self._discovery.running,
             "max_replicas": self._max_replicas or None,
-            "error": self.scaler.error,
+            "error": "; ".join(filter(None, (self.scaler.error, *self._problems.values()))) or None,
         }
 
     def _tell(self, text: str, level: int) -> None:

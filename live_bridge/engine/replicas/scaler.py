@@ -15,6 +15,8 @@ MAX_PAUSE_S = 3600.0
 """Market seconds of the longest pause. A problem that has stayed away for as long counts as new."""
 QUICK_RETRIES_S = 1.0, 2.0
 """Market seconds after which a failed command is repeated, before it counts as refused."""
+_OVERLAP_S = 60.0
+"""Market seconds after a node's start in which the node that it replaces may still have set a lower number."""
 _RETRY_WITHIN_S = 30.0
 """A command that has taken longer to fail is not repeated."""
 
@@ -40,6 +42,8 @@ class Scaler:
         self._scale, self._clock, self._tell, self._on_end = scale, clock, tell, on_end
         self._command: asyncio.Task[None] | None = None
         self._surplus_since_s = math.inf
+        self._reached = 0  # the most that have run of `count`
+        self._repeats_until_s = clock.now() + _OVERLAP_S
         self._pauses: dict[Problem, tuple[float, float]] = {}  # length and end of the latest one
 
     @property
@@ -55,10 +59,14 @@ class Scaler:
     def _is_paused(self) -> bool:
         return self.problem is not None and self._clock.now() < self._pauses[self.problem][1]
 
+    def has_lost(self, running: int) -> bool:
+        """Return whether a replica has ended unasked, and none has taken its place, as in a rollout that is stuck."""
+        return running < min(self._reached, self.count or 0)
+
     def step(self, wanted: int, running: int, *, is_overdue: bool, surplus_s: float, hint: str) -> None:
         """Run the command if that is due.
 
-        is_overdue   a replica should have started by now
+        is_overdue   a replica has not started within start_timeout_s
         surplus_s    time for which more may run than are wanted, as in a rollout
         hint         why a replica that the name lists does not answer, if there is one
         """
@@ -66,6 +74,7 @@ class Scaler:
             return
         now = self._clock.now()
         count = self.count = running if self.count is None else self.count
+        self._reached = min(max(self._reached, running), count)
         self._surplus_since_s = min(self._surplus_since_s, now) if running > max(wanted, count) else math.inf
         if self.problem is Problem.SURPLUS or (self.problem is Problem.MISSING and running >= count):
             self._resolve(f"{running} replicas run, and the node sets their number")
@@ -84,6 +93,9 @@ class Scaler:
             self._pause(Problem.MISSING)
             self.ask(wanted)
         elif wanted > max(count, running) and not self._is_paused:
+            self.ask(wanted)
+        elif now < self._repeats_until_s and self.has_lost(running):
+            self._repeats_until_s = now
             self.ask(wanted)
 
     def ask(self, replicas: int) -> None:
@@ -146,6 +158,7 @@ class Scaler:
         """Forget all problems and pauses: the operator may have mended their cause."""
         if self.problem is not None:
             self.count = None
+        self._reached = 0
         self.problem = self.error = None
         self._pauses.clear()
 

@@ -17,6 +17,10 @@ from live_bridge.scheduler.runner import SchedulerRunner
 class SlotOwner(Protocol):
     scaler: Scaler
     is_scaled: bool
+    why_kept: str | None
+
+    @property
+    def has_stand_in(self) -> bool: ...
 
     @property
     def wanted(self) -> int: ...
@@ -53,7 +57,17 @@ class ReplicaSlot(EngineController):
 
     @property
     def is_releasable(self) -> bool:
-        return self.can_stop or self._is_dry_run
+        return (self.can_stop and not self._is_kept) or self._is_dry_run
+
+    @property
+    def _is_kept(self) -> bool:
+        return self.holds_replica and self._owner.why_kept is not None
+
+    @property
+    def is_late(self) -> bool:
+        """Whether it has waited for a replica for start_timeout_s."""
+        is_waiting = self.is_vacant and self.observed is STARTING
+        return is_waiting and self._clock.to_wall_seconds(self._elapsed_s) > self.settings.start_timeout_s
 
     @property
     def _can_start(self) -> bool:
@@ -61,8 +75,10 @@ class ReplicaSlot(EngineController):
 
     @property
     def _overdue_s(self) -> float:
-        """A replica that is replaced may first have to drain."""
+        """Only a measured start time asks for a stand-in, and for one at a time. A replica that is replaced may first drain."""
         settings, scale = self.settings, self._clock.time_scale
+        if not self.start_s or self._owner.has_stand_in:
+            return settings.start_timeout_s * scale
         drain_s = settings.stop_timeout_s * scale if self._started_from in (SERVING, SILENT) else 0.0
         return min(super()._overdue_s + drain_s, settings.start_timeout_s * scale)
 
@@ -95,7 +111,12 @@ class ReplicaSlot(EngineController):
 
     def why_running(self) -> str | None:
         reason = super().why_running()
-        return "the node only routes for now" if reason and self._owner.scaler.has_yielded else reason
+        if reason and self._owner.scaler.has_yielded:
+            return "the node only routes for now"
+        return self._owner.why_kept if reason and self._is_kept else reason
+
+    def start_now(self) -> None:
+        self._runner.dispatch(on.EngineStarting(self.monitor.index))
 
     def count(self) -> None:
         if self.is_parked:

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import re
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 import pytest
@@ -12,22 +12,35 @@ from live_bridge.engine.failover import Failover, describe_faults, is_avoided
 from live_bridge.engine.monitor import AVOID_S
 from live_bridge.execution.attempt import NO_RETRY
 from tests.live_bridge.api.helpers import TOOLS, error_event, failed, job_with
-from tests.live_bridge.engine.helpers import listing
+from tests.live_bridge.engine.helpers import as_named_node, listing, pods_at, publish, reports
 from tests.live_bridge.real_nodes import EVENTS, NEVER, Engine, broken_off, running_nodes, status, steady, stream, whole
 from tests.live_bridge.schedulers import context as node_context
 
 LOST = b'{"error":{"message":"The model `m` does not exist."}}'
 MISSED = re.compile(r'wwwserve_slo_requests_total\{.*"missed".*\} (\S+)')
+ADDRESSES = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
 REMOTE_IMAGE = {"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "http://client/a.png"}}]}]}
 
 
 @asynccontextmanager
-async def replicas(folder, *buyers):
-    """The last node has three replicas of `m`."""
-    async with Engine(model="m") as a, Engine(model="m") as b, Engine(model="m") as c:
-        last = {"engine": {"kind": "vllm", "url": a.url, "replicas": [b.url, c.url], "metrics_max_age_s": 30.0}}
-        async with running_nodes(folder, [*buyers, a], policy=NEVER, last=last, **steady()) as nodes:
-            yield nodes, [a, b, c]
+async def three_replicas(kind, folder, *buyers, **changes):
+    """The last node has three replicas of `m`. `changes` are settings under `engine`."""
+    async with AsyncExitStack() as stack:
+        if kind == "listed":
+            engines = [await stack.enter_async_context(Engine(model="m")) for _ in ADDRESSES]
+            entry, program = {"url": engines[0].url, "replicas": [one.url for one in engines[1:]]}, {}
+        else:
+            port, pods = await pods_at(stack, ADDRESSES, model="m")
+            publish(folder, ADDRESSES)
+            engines, entry, program = [*pods.values()], {"url": f"dns+http://pods.test:{port}"}, as_named_node(folder)
+        last = {"engine": {"kind": "vllm", "metrics_max_age_s": 30.0} | entry | changes}
+        async with running_nodes(folder, [*buyers, engines[0]], policy=NEVER, last=last, **program, **steady()) as nodes:
+            yield nodes, engines
+
+
+@pytest.fixture(params=["listed", pytest.param("replica set", marks=pytest.mark.linux)])
+def replicas(request):
+    return partial(three_replicas, request.param)
 
 
 def break_first_two(engines, refuse, serve):
@@ -53,7 +66,7 @@ async def misses(nodes):
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("is_bought", [False, True])
-async def test_the_one_healthy_replica_serves_every_route(tmp_path, is_bought):
+async def test_the_one_healthy_replica_serves_every_route(tmp_path, replicas, is_bought):
     async with Engine() as buyer, replicas(tmp_path, *([buyer] if is_bought else [])) as (nodes, engines):
         for path in ("/tokenize", "/rerank", "/v1/embeddings", "/v1/chat/completions", "/v1/messages", "/v1/responses"):
             for code in (400, 401, 403, 404, 429, 500, 503):
@@ -67,14 +80,31 @@ async def test_the_one_healthy_replica_serves_every_route(tmp_path, is_bought):
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("code", [400, 404])
-async def test_faulty_replicas_are_avoided_and_reported(tmp_path, code):
+async def test_faulty_replicas_are_avoided_and_reported(tmp_path, replicas, code):
     async with replicas(tmp_path) as (nodes, engines):
         refusers = break_first_two(engines, status(code, LOST), whole())
         assert {(await nodes.ask(model="m"))[0] for _ in range(6)} == {200}
         assert len(refusers) == 2
         fault = (await nodes.get("/status"))["faults"]["engine"]
-        assert {engine for engine in engines if engine.url in fault} == set(refusers)
-        assert await nodes.metric(f'wwwserve_engine_faults_total{{engine="127.0.0.1:{refusers[0].port}",status="{code}"}}') == 1
+        rows = (await reports(nodes)).items()
+        names = {one: next((name for name, row in rows if f"//{row['address']}:" in one.url), one.url[7:]) for one in engines}
+        assert {engine for engine in engines if f"engine {names[engine]} " in fault} == set(refusers)
+        assert await nodes.metric(f'wwwserve_engine_faults_total{{engine="{names[refusers[0]]}",status="{code}"}}') == 1
+
+
+@pytest.mark.long
+async def test_a_refused_request_reaches_each_replica_once_and_an_alias_works_on_every_route(tmp_path, replicas):
+    form = b'--cut\r\nContent-Disposition: form-data; name="model"\r\n\r\n%b\r\n--cut--\r\n'
+    async with replicas(tmp_path, aliases=["other"]) as (nodes, engines):
+        for path in ("/v1/chat/completions", "/v1/rerank", "/score", "/tokenize", "/v1/audio/transcriptions"):
+            for engine in engines:
+                engine.script, engine.asked = status(400), []
+            is_form = "audio" in path
+            body, sent = (form % name if is_form else b'{"model":"%b"}' % name for name in (b"other", b"m"))
+            headers = [(b"content-type", b"multipart/form-data; boundary=cut" if is_form else b"application/json")]
+            with await nodes.client.request("POST", nodes.urls[0] + path, headers, body) as reply:
+                assert reply.status == 400
+            assert [[request.body for request in engine.asked] for engine in engines] == [[sent]] * 3
 
 
 async def quoted_error(request, response):
@@ -89,7 +119,7 @@ async def dropped_stream(request, response):
 
 
 @pytest.mark.e2e
-async def test_a_request_that_all_replicas_refuse_is_a_miss_only_in_an_outage(tmp_path):
+async def test_a_request_that_all_replicas_refuse_is_a_miss_only_in_an_outage(tmp_path, replicas):
     async with replicas(tmp_path) as (nodes, engines):
         for path, script, code, missed in (
             ("/v1/completions", status(400), 400, 0),
@@ -113,7 +143,7 @@ async def test_a_request_that_all_replicas_refuse_is_a_miss_only_in_an_outage(tm
 @pytest.mark.e2e
 @pytest.mark.promise("R5")
 @pytest.mark.parametrize("is_bought", [False, True])
-async def test_a_request_that_crashes_engines_spares_the_third_replica(tmp_path, is_bought):
+async def test_a_request_that_crashes_engines_spares_the_third_replica(tmp_path, replicas, is_bought):
     async def crash(engine, request, response):
         await status(500)(request, response)
         asyncio.get_running_loop().call_soon(engine.end)

@@ -24,7 +24,9 @@ class Deployment:
     def __init__(self, replicas=3, *, load_s=10.0, drain_s=5.0, **settings):
         self.settings, self.load_s, self.drain_s, self.model = settings, load_s, drain_s, "m"
         self.ready_s, self.gone_s, self.models = {}, {}, {}  # by address
+        self.adapters = {}  # likewise
         self.commands, self.refuses, self.lookup = [], False, self.listed
+        self.lookup_failure, self._answer = None, []
         self._numbers = count(1)
         self.set_replicas(replicas, load_s=0.0)
 
@@ -64,8 +66,10 @@ class Deployment:
         self.set_replicas(replicas)
 
     async def resolve(self, _host, _patience_s):
-        if addresses := self.lookup():
-            return addresses
+        if not self.lookup_failure:
+            self._answer = self.lookup()
+        if self._answer:
+            return self._answer
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     def answers(self, address):
@@ -75,7 +79,8 @@ class Deployment:
         address = address.removeprefix("::ffff:")
         if not self.answers(address):
             raise ConnectFailed("connection refused")
-        body = GAUGES if path == "metrics" else json.dumps({"data": [{"id": self.models[address]}]}).encode()
+        models = [{"id": name} for name in (self.models[address], *self.adapters.get(address, ()))]
+        body = GAUGES if path == "metrics" else json.dumps({"data": models}).encode()
         return nullcontext(SimpleNamespace(status=200, body=lambda _: asyncio.sleep(0, body)))
 
 
@@ -113,6 +118,8 @@ async def node_of(folder, deployment, **capacity):
     made = NodeOfDeployment(folder, [deployment], {f"capacity.{key}": value for key, value in limits.items()})
     with (
         patch("live_bridge.engine.replicas.discovery.resolve", deployment.resolve),
+        patch("live_bridge.engine.replicas.discovery.lookup_failure", lambda _: deployment.lookup_failure),
+        patch("live_bridge.engine.monitor.lookup_failure", lambda _: deployment.lookup_failure),
         patch("live_bridge.engine.replicas.replica_set.scale", deployment.scale),
     ):
         async with running_node(made):

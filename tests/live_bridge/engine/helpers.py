@@ -11,6 +11,7 @@ from live_bridge.clock import Clock
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.pool import EnginePool
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, calm, running_nodes
 
 RELEASES, KEEPS = "constant:4-2-0", "constant:4-2-4"
@@ -105,6 +106,22 @@ def metrics_of(running: object, waiting: object, usage: object = 0.0) -> Callabl
     return lambda: "".join(f'vllm:{name}{{model_name="m"}} {value}\n' for name, value in lines)
 
 
+async def pods_at(stack, addresses, tls=None, **options):
+    """Return the port that they share, and the engines."""
+    [port] = reserve_ports(1)
+    pods = {address: Engine(**options) for address in addresses}
+    for address, pod in pods.items():
+        pod.port = port
+        await pod.begin(address, tls)
+        stack.callback(pod.end)
+    return port, pods
+
+
+def as_named_node(folder):
+    """Return the arguments of `running_nodes` with which the last node finds the addresses of `publish`."""
+    return {"program": "tests.live_bridge.named_node", "environment": {"PODS": str(folder / "pods")}}
+
+
 def publish(folder, addresses):
     """Set the addresses of `pods.test`."""
     (folder / "pods.next").write_text(" ".join(addresses))
@@ -112,8 +129,7 @@ def publish(folder, addresses):
 
 
 def node_of_name(folder, entry, policy=KEEPS, **settings):
-    program = {"program": "tests.live_bridge.named_node", "environment": {"PODS": str(folder / "pods")}}
-    return node_with(folder, [{"name": "pods"} | entry], policy, **program, **settings)
+    return node_with(folder, [{"name": "pods"} | entry], policy, **as_named_node(folder), **settings)
 
 
 async def follow(nodes, folder, addresses, patience_s=PATIENCE_S):

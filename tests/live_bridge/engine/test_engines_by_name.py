@@ -12,9 +12,8 @@ import pytest
 
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
-from live_bridge.tools.cluster.local_cluster import reserve_ports
-from tests.live_bridge.engine.helpers import KEEPS, RELEASES, follow, node_of_name, publish, reports
-from tests.live_bridge.real_nodes import JSON, Engine, status, whole
+from tests.live_bridge.engine.helpers import KEEPS, RELEASES, follow, node_of_name, pods_at, publish, reports
+from tests.live_bridge.real_nodes import JSON, status, whole
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs more loopback addresses than 127.0.0.1")
 ADDRESSES = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
@@ -22,17 +21,6 @@ REFUSALS = {
     "error": status(500, b'{"error":{"message":"cannot schedule new futures after shutdown"}}'),
     "abort": status(200, json.dumps({"choices": [{"index": 0, "text": "", "finish_reason": "abort"}]}).encode()),
 }
-
-
-async def pods_at(stack, addresses, tls=None):
-    """Return the port that they share, and the engines."""
-    [port] = reserve_ports(1)
-    pods = {address: Engine() for address in addresses}
-    for address, pod in pods.items():
-        pod.port = port
-        await pod.begin(address, tls)
-        stack.callback(pod.end)
-    return port, pods
 
 
 async def test_tls_and_host_use_the_name_and_the_log_replays_across_changes(tmp_path):

@@ -7,10 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from live_bridge.config import MAX_REPLICAS
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.replicas.discovery import ReplicaMonitor
 from live_bridge.engine.speed import ROUGH, Measured
 from live_bridge.errors import UserError
+from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.engine.deployments import SCALED, Deployment, node_of
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from wwwserve.conf import ConfigError
@@ -278,6 +280,129 @@ async def test_a_pause_holds_for_the_same_engines_after_a_restart_with_other_pod
         deployment.set_replicas(3)
         await asyncio.sleep(20.0)
         assert [*node.report("state").values()].count("serving") == serving
+
+
+async def read_models(node):
+    await asyncio.gather(*(monitor.read_models() for monitor in node.fleet.pool.listed))
+
+
+@pytest.mark.parametrize("min_running", [0, 1])
+@in_virtual_time
+async def test_the_number_does_not_fall_while_only_some_pods_have_a_needed_adapter(tmp_path, min_running):
+    deployment = Deployment(3, **SCALED)
+    deployment.adapters = {"10.0.0.1": ["legal"]}
+    async with node_of(tmp_path, deployment, min_running=min_running) as node:
+        if not min_running:
+            node.fleet.pool.pick(model="legal").begin_attempt(job_of(model="legal"))
+        await node.keep(1, 300.0)
+        assert deployment.commands == [] and "only some replicas have 'legal'" in node.report("why_running")["vllm-3"]
+        if min_running:
+            deployment.adapters = {}
+            await read_models(node)
+        await node.keep(1, 60.0 if min_running else 3400.0)
+        assert len(deployment.pods) == 1
+
+
+@in_virtual_time
+async def test_the_number_does_not_fall_for_an_hour_after_a_pod_has_stored_a_response(tmp_path):
+    deployment = Deployment(2, **SCALED | {"max_replicas": 2})
+    async with node_of(tmp_path, deployment) as node:
+        job = job_of("/v1/responses", model="m")
+        job.is_pinned = True
+        node.fleet.pool.first.begin_attempt(job)
+        await node.keep(1, 3500.0)
+        assert deployment.commands == []
+        await node.keep(1, 200.0)
+        assert deployment.commands == [1]
+
+
+@in_virtual_time
+async def test_the_number_does_not_fall_until_a_pod_that_has_ended_is_replaced(tmp_path):
+    deployment = Deployment(3, load_s=500.0, **SCALED)
+    async with node_of(tmp_path, deployment) as node:
+        await node.keep(3, 100.0)
+        deployment.set_replicas(2)
+        deployment.set_replicas(3)
+        await asyncio.sleep(3.0)
+        await node.keep(1, 480.0)
+        assert (deployment.commands, node.replicas["error"]) == ([], None)
+        await node.keep(1, 200.0)
+        assert len(deployment.pods) == 1
+
+
+@pytest.mark.parametrize(("is_measured", "asked"), [(False, [2]), (True, [2, 3])])
+@in_virtual_time
+async def test_a_slow_start_gets_at_most_one_stand_in_and_no_error_within_its_limit(tmp_path, is_measured, asked):
+    deployment = Deployment(6, **SCALED | {"max_replicas": 6})
+    async with node_of(tmp_path, deployment) as node:
+        await node.keep(1, 100.0)
+        for engine in node.fleet.engines if is_measured else ():
+            engine.start_s = 10.0
+        deployment.commands, deployment.load_s = [], 800.0
+        node.decide(4, 4, 0, 0, 0, 0)
+        await asyncio.sleep(790.0)
+        assert (deployment.commands, node.replicas["error"]) == (asked, None)
+
+
+@in_virtual_time
+async def test_an_unknown_model_starts_one_pod_from_zero_with_growing_pauses(tmp_path):
+    deployment = Deployment(3, **SCALED)
+    async with node_of(tmp_path, deployment, min_running=0) as node:
+        await node.keep(0, 100.0)
+        deployment.commands.clear()
+        for _ in range(30):
+            await node.fleet.pool.check_models()
+            await node.keep(0, 60.0)
+        assert deployment.commands == [1, 0] * 4
+        deployment.model = "renamed"
+        await node.keep(0, 2000.0)
+        await node.fleet.pool.check_models()
+        assert await node.ask("renamed") in deployment.listed()
+
+
+@pytest.mark.parametrize(("model", "is_scaled_down", "is_used"), [("m", False, True), ("other", False, False), ("m", True, False)])
+@in_virtual_time
+async def test_while_lookups_fail_a_freed_address_is_used_only_if_it_may_be_a_restart(tmp_path, model, is_scaled_down, is_used):
+    deployment = Deployment(2, load_s=1e6, **SCALED | {"max_replicas": 2})
+    async with node_of(tmp_path, deployment) as node:
+        deployment.lookup_failure = "Temporary failure in name resolution"
+        if not is_scaled_down:
+            deployment.set_replicas(1)
+        await node.keep(1 if is_scaled_down else 2, 120.0)
+        deployment.gone_s.clear()
+        deployment.models["10.0.0.1"] = model
+        await node.keep(2, 30.0)
+        assert ("10.0.0.1" in node.addresses) == is_used
+        assert node.told("lookups of vllm fail") == [f"replica set vllm: {node.replicas['error']}"]
+        deployment.lookup_failure = None
+        await asyncio.sleep(5.0)
+        assert node.replicas["error"] is None
+
+
+@in_virtual_time
+async def test_a_node_that_shuts_down_leaves_the_number_to_its_successor(tmp_path):
+    deployment = Deployment(3, **SCALED)
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    async with node_of(tmp_path / "old", deployment) as old:
+        await old.keep(3, 100.0)
+        async with node_of(tmp_path / "new", deployment) as new:
+            await old.keep(1, 10.0)
+            old.fleet.leave()
+            await asyncio.gather(new.keep(3, 300.0), old.keep(2, 300.0))
+            assert (deployment.commands, len(deployment.listed()), new.replicas["error"]) == ([1, 3], 3, None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [{}, SCALED | {"max_replicas": 400}])
+@in_virtual_time
+async def test_beyond_the_largest_number_a_node_says_so_and_serves(tmp_path, settings):
+    deployment = Deployment(MAX_REPLICAS + 5, **settings)
+    async with node_of(tmp_path, deployment) as node:
+        await asyncio.sleep(2.0)
+        assert len(node.addresses) == MAX_REPLICAS == 200
+        assert node.told("at most 200") == [f"replica set vllm: {node.replicas['error']}"]
+        assert await node.ask() in deployment.listed()
 
 
 @pytest.mark.parametrize(

@@ -445,6 +445,13 @@ async def test_a_silent_client_is_closed_without_a_response():
         assert one.counts == []
 
 
+async def test_without_a_time_for_idle_connections_each_response_announces_the_close():
+    async with front(echo, LIMITS._replace(keepalive_timeout_s=0)) as one:
+        wire = await one.wire()
+        wire.say(GET)
+        assert b"connection: close\r\n" in await wire.ended()
+
+
 async def test_a_writer_waits_for_a_slow_reader_but_not_for_one_that_has_stopped():
     written = []
 
