@@ -112,7 +112,7 @@ test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its en
 test-deploy: $(VENV)/.dev ## the files of deploy/ under real Docker and systemd, in a guest; needs root, and otherwise skips and says why
 	$(RUN) -m pytest tests/deploy -m deploy -v $(ARGS)
 
-test-kubernetes: $(VENV)/.dev ## deploy/kubernetes on a real cluster with mock engines, in a guest; needs root, and otherwise skips and says why
+test-kubernetes: $(VENV)/.dev ## deploy/kubernetes on a real cluster in a guest, with mock engines and, after `make vllm`, real ones; needs root, and otherwise skips and says why
 	$(RUN) -m pytest tests/kubernetes -m kubernetes -v -s $(ARGS)
 
 test-newest: ## `make test` with the newest versions that pyproject.toml allows, and which of them are not the pinned ones

@@ -15,6 +15,7 @@ from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
 from benchmarks.games import report as games
 from benchmarks.harm import report as harm
+from benchmarks.kubernetes import replicas
 from benchmarks.kubernetes import report as kubernetes
 from benchmarks.live import report as live
 from benchmarks.markets import report as markets
@@ -168,6 +169,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "scale": scale.table,
     "routing": routing.table,
     "kubernetes": kubernetes.table,
+    "replicas": replicas.table,
     "paper_latencies": paper.latencies,
     "paper_settings": paper.tuned_settings,
     "searches": baselines.searches_table,

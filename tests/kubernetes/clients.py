@@ -23,30 +23,43 @@ class Outcome(NamedTuple):
     error: str | None
 
 
-def _read_stream(text, tokens):
+def _read_stream(text, tokens, *, is_mock):
     """Return why a stream is not a complete answer, or None. vLLM ends an aborted one with status 200 and [DONE]."""
     events = [json.loads(line.removeprefix("data: ")) for line in text.splitlines() if line.startswith("data: {")]
     choices = [choice for event in events for choice in event.get("choices", [])]
-    words = "".join(choice["delta"].get("content") or "" for choice in choices).split()
-    if len(words) == tokens and choices[-1]["finish_reason"] == "length" and text.rstrip().endswith("[DONE]"):
+    if is_mock:
+        count = len("".join(choice["delta"].get("content") or "" for choice in choices).split())
+    else:
+        count = max((event["usage"]["completion_tokens"] for event in events if event.get("usage")), default=0)
+    if count == tokens and choices[-1]["finish_reason"] == "length" and text.rstrip().endswith("[DONE]"):
         return None
-    return f"{len(words)} of {tokens} tokens, then {text[-200:]!r}"
+    return f"{count} of {tokens} tokens, then {text[-200:]!r}"
 
 
-def chat(ip, key, *, port=PORT, tokens=TOKENS):
+def chat_on(connection, key, *, tokens=TOKENS, is_mock=True):
+    """The connection stays open, unless the server closes it or the chat fails."""
     body = {"model": MODEL, "messages": [{"role": "user", "content": "hi"}], "stream": True}
-    body |= {"max_tokens": tokens, "ignore_eos": True}
+    body |= {"max_tokens": tokens, "ignore_eos": True, "stream_options": {"include_usage": not is_mock}}
     headers = {"authorization": f"Bearer {key}", "content-type": "application/json"}
     begin_s = time.monotonic()
-    with closing(http.client.HTTPConnection(ip, port, timeout=90)) as connection:
-        try:
-            connection.request("POST", "/v1/chat/completions", json.dumps(body), headers)
-            response = connection.getresponse()
-            text = response.read().decode()
-            error = _read_stream(text, tokens) if response.status == 200 else f"{response.status} {text[:200]}"
-        except (OSError, http.client.HTTPException) as failure:
-            error = repr(failure)
+    try:
+        connection.request("POST", "/v1/chat/completions", json.dumps(body), headers)
+        response = connection.getresponse()
+        text = response.read().decode()
+        error = _read_stream(text, tokens, is_mock=is_mock) if response.status == 200 else f"{response.status} {text[:200]}"
+    except (OSError, http.client.HTTPException) as failure:
+        error = repr(failure)
+        connection.close()
     return Outcome(begin_s, time.monotonic(), error)
+
+
+def _connect(ip, port):
+    return closing(http.client.HTTPConnection(ip, port, timeout=90))
+
+
+def chat(ip, key, *, port=PORT, **options):
+    with _connect(ip, port) as connection:
+        return chat_on(connection, key, **options)
 
 
 class Load:
@@ -73,18 +86,21 @@ class Load:
 
 
 @contextmanager
-def closed_loop(clients, ip, key, *, port=PORT):
-    """Let each client send its next chat when the last has ended. All chats end before the block does."""
+def closed_loop(clients, ip, key, *, port=PORT, **options):
+    """Let each client send its next chat when the last has ended, every other one on one connection. All end with the block."""
     load = Load()
     stop = threading.Event()
 
     def client(index):
         stop.wait(index / clients)
-        while not stop.is_set():
-            outcome = chat(ip, key, port=port)
-            load.outcomes.append(outcome)
-            if outcome.error:
-                stop.wait(1.0)
+        with _connect(ip, port) as connection:
+            while not stop.is_set():
+                outcome = chat_on(connection, key, **options)
+                load.outcomes.append(outcome)
+                if index % 2 == 0:
+                    connection.close()
+                if outcome.error:
+                    stop.wait(1.0)
 
     with ThreadPoolExecutor(clients) as pool:
         running = pool.map(client, range(clients))

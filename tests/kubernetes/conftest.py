@@ -20,7 +20,7 @@ def pytest_runtest_makereport(item, call):
     """Add the node's log and the pods to a failure, since the namespace is gone afterwards."""
     report = yield
     if report.failed and call.when == "call" and (node := item.funcargs.get("node")):
-        script = f"kubectl -n {node.namespace} get pods -o wide; kubectl -n {node.namespace} logs wwwserve-0 --tail=60"
+        script = f"kubectl -n {node.namespace} get pods -o wide; kubectl -n {node.namespace} logs -l app --tail=60"
         status = node.status() or {}
         report.sections.append(("cluster", node.cluster.attempt(script).stdout))
         report.sections.append(("/status", f"{status.get('replica_sets')}\n{status.get('engines')}"))

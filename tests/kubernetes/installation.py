@@ -53,9 +53,9 @@ class Installation:
     def url(self):
         return f"http://{self.ip}:{PORT}"
 
-    def prepare(self, gpus):
+    def prepare(self, gpus, security="restricted"):
         """Create the namespace, the API key, and what a real cluster offers: a volume and GPUs."""
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        labels = {"pod-security.kubernetes.io/enforce": security}
         anywhere = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}
         volume = {
             "accessModes": ["ReadWriteOnce"],
@@ -78,16 +78,19 @@ class Installation:
         status = {"status": {part: {self.gpu: str(count)} for part in ("capacity", "allocatable")}}
         self.cluster.kubectl("patch", "node/guest", "--subresource=status", "-p", json.dumps(status))
 
-    def apply(self, settings=None, *, mock_profile=None, mock_args=(), patches=()):
+    def apply(self, settings=None, *, mock_profile=None, mock_args=(), patches=(), base="kubernetes"):
         """Run `kubectl apply -k` on the overlay, with changes.
 
         settings      merged into deploy/kubernetes/settings.yaml; engine.profile may name /etc/wwwserve/profile.yaml, the mock's
         mock_profile  a file in place of overlay/profile.yaml
         mock_args     further arguments of `live_bridge fake-engine`
         patches       further patches of kustomize
+        base          the folder in deploy/
         """
         folder = host_path(self.folder)
         shutil.copy(mock_profile or MOCK_PROFILE, folder / "profile.yaml")
+        overlay = shutil.copytree(MOCK_PROFILE.parent, folder / "overlay", dirs_exist_ok=True) / "kustomization.yaml"
+        overlay.write_text(overlay.read_text().replace("../../../deploy/kubernetes", f"../../deploy/{base}"))
         generators = [{"name": "mock", "behavior": "replace", "files": ["profile.yaml"]}]
         if settings:
             shipped = yaml.safe_load((folder.parent / "deploy/kubernetes/settings.yaml").read_text())
@@ -99,7 +102,7 @@ class Installation:
             *({"op": "add", "path": f"{CONTAINER}/args/-", "value": arg} for arg in mock_args),
         )
         kustomization = {
-            "resources": ["../tests/kubernetes/overlay"],
+            "resources": ["overlay"],
             "images": [{"name": IMAGE, "newTag": self.cluster.tag}],
             "configMapGenerator": generators,
             "patches": [mock, *patches],
@@ -142,8 +145,8 @@ class Installation:
         engines = (self.status() or {}).get("engines", [])
         return {engine["address"] for engine in engines if engine["state"] == "serving" and engine["address"]}
 
-    def wait_for_rollout(self):
-        self.kubectl("rollout", "status", "deployment/vllm", "--timeout=120s")
+    def wait_for_rollout(self, name="vllm", patience_s=120):
+        self.kubectl("rollout", "status", f"deployment/{name}", f"--timeout={patience_s}s")
 
     def wait_for_engines(self, count):
         """Wait until exactly so many pods exist, and the node uses them all."""
@@ -156,10 +159,10 @@ class Installation:
 
 
 @contextmanager
-def installed(cluster, namespace, settings=None, *, gpus=3, **changes):
+def installed(cluster, namespace, settings=None, *, gpus=3, security="restricted", **changes):
     """Apply the manifests in a new namespace, and delete it afterwards; neither waits for pods. See `Installation.apply`."""
     installation = Installation(cluster, f"{namespace}-{cluster.tag}")
-    installation.prepare(gpus)
+    installation.prepare(gpus, security)
     try:
         installation.apply(settings, **changes)
         yield installation

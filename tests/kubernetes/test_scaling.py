@@ -16,7 +16,7 @@ VARIANTS = {
     "zero": {"settings": {"capacity": {"min_running": 0}}},
     "all": {"settings": {"capacity": {"min_running": 3}, "engine": {"max_num_seqs": 4}}},
     "no-role": {"patches": [NO_ROLE]},
-    "two-gpus": {"settings": {"capacity": {"min_running": 3}}, "gpus": 2},
+    "two-gpus": {"settings": {"capacity": {"min_running": 3}, "engine": {"start_timeout_s": 60}}, "gpus": 2},
     "shipped": {},
 }
 SCALE_DOWN_S = 240.0
