@@ -12,6 +12,7 @@ from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
 from wwwserve.agents.training.stored.self_play import SELF_PLAY_OVERRIDES
 from wwwserve.conf.stored_run import StoredRun
+from wwwserve.envs.mixture import markets_of
 
 
 def run_of(*overrides):
@@ -37,6 +38,12 @@ def test_half_of_the_markets_and_the_quote_search_have_a_nodes_limits_but_the_ca
     assert limited.scenario.limits == search.env.limits and search.env.limits.as_trained
     assert (free.world.net["base_key"] != limited.world.net["base_key"]).all()
     assert not was_trained_under_limits({"config": asdict(run)})
+
+
+@pytest.mark.parametrize(("networks", "copies", "sizes"), [(4, None, [2, 2]), (3, None, [3]), (4, 4, [4])])
+def test_the_number_of_networks_that_a_user_sets_holds(networks, copies, sizes):
+    run = run_of("env=tiny", f"agents.networks={networks}", f"agents.copies={copies or 'null'}")
+    assert [market.networks for market in markets_of(run.training_batch(0, 1))] == sizes
 
 
 @pytest.mark.parametrize(

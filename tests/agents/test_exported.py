@@ -117,9 +117,8 @@ def test_an_export_over_flat_actions_of_some_heads_stays_one(source, q_values):
 
 @pytest.mark.parametrize(("market", "name"), [("open", "mine"), ("elastic", "ppo_elastic"), ("quotes", "ppo_general")])
 def test_the_search_has_the_budget_that_follows_ppo(market, name):
-    ppo, exported = (
-        configure(RunConfig, [f"market={market}", *more]) for more in ([], ["agents=exported", f"agents.policy={name}"])
-    )
+    ppo = configure(RunConfig, [f"market={market}", *(["agents.steps=3_000_000"] if market == "open" else [])])
+    exported = configure(RunConfig, [f"market={market}", "agents=exported", f"agents.policy={name}"])
     assert (exported.agents.steps, exported.quote_search) == (ppo.agents.steps, ppo.quote_search)
     assert exported.training_env == ppo.training_env
 

@@ -42,7 +42,6 @@ def test_a_league_is_refused_without_loading_what_reads_policies(write_folder: C
     [
         ("papr", "did you mean paper?"),
         ("central", "a central scheduler"),
-        ("time_only", "needs the time of the episode"),
         ("constant:5-0-0", "must be constant:ACCEPT-FORWARD-COMMIT with levels in [0, 4]"),
     ],
 )

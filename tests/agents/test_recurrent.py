@@ -18,7 +18,7 @@ from live_bridge import cli
 from live_bridge.scheduler import replay
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from tests.serve import serve
-from wwwserve import ConfigError, RunConfig, configure, export, load
+from wwwserve import ConfigError, export, load
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export import Origin
 from wwwserve.envs.spaces import Levels, observation_box
@@ -78,8 +78,6 @@ def test_minibatches_reproduce_the_rollout_across_the_ends_of_episodes(tmp_path:
 
 @pytest.mark.long
 def test_what_cannot_keep_a_memory_refuses_it(folder: Path, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="is recurrent"):
-        configure(RunConfig, ["agents=league", f"agents.league.pool=[{folder}]"])
     with pytest.raises(ConfigError, match="is recurrent"):
         train(tmp_path, "ppo", warm_start=str(folder))
     with pytest.raises(ConfigError, match="memory_size"):

@@ -7,6 +7,7 @@ from dataclasses import replace
 from wwwserve.agents.evaluation.served import Deployment, as_served
 from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner
 from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.envs.mixture import Mixture, TrainingBatch
 from wwwserve.envs.scenario import Scenario
@@ -53,11 +54,15 @@ def under_node_limits(given: Simulation) -> Simulation:
 
 
 def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFunction, seed: int, threads: int) -> TrainingBatch:
-    """Each scenario has `agents.networks` markets. Two halves are rounded up to whole sets of copies."""
+    """Each scenario has `agents.networks` markets, which may be in two halves."""
     networks, copies, offsets = agents.networks, agents.same_demand, [0] * len(given)
     node_limits = getattr(agents, "node_limits", "never")
-    if node_limits == "half":
-        networks = math.ceil(networks / 2 / copies) * copies
+    if node_limits == "half" and networks % (2 * (agents.copies or 1)):
+        way_out = f"make it a multiple of {2 * (agents.copies or 1)}, or set agents.node_limits=never"
+        warn_once(f"agents.networks: {networks} cannot be halved, so no market learns under a node's limits; {way_out}")
+    elif node_limits == "half":
+        networks //= 2
+        copies = replace(agents, networks=networks).same_demand
         given, offsets = [*given, *map(under_node_limits, given)], offsets + [_LIMITED_SEED_OFFSET] * len(given)
     elif node_limits == "always":
         given = [*map(under_node_limits, given)]

@@ -5,7 +5,7 @@ import os
 import pickle
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from logging.handlers import BufferingHandler
@@ -20,7 +20,7 @@ from wwwserve.agents.evaluation.report.behaviour import Behaviour, BehaviourReco
 from wwwserve.agents.evaluation.results import Evaluation, merge
 from wwwserve.agents.evaluation.served import Array, Deployment, ServedResult, play_served
 from wwwserve.agents.policies.policy import LoadedPolicy, load
-from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.agents.training.reporting.advice import rival_with_best_limits
 from wwwserve.market.market_config import PAYMENT_RULES
@@ -39,7 +39,7 @@ Job = tuple[Any, ...]
 class _Rules:
     """Plays what does not depend on the run's policy."""
 
-    def __init__(self, run: RunConfig) -> None:
+    def __init__(self, run: RunSettings) -> None:
         self._run, self._seed = run, run.eval_first_seed
         self.served_episodes = VERDICT_FACTOR * run.eval_seeds
         is_for_nodes = getattr(run.agents, "node_limits", "never") != "never"
@@ -64,9 +64,9 @@ class _Rules:
 class Baselines:
     """The results of a run's rules. What the other process has not finished when learning ends is played here."""
 
-    def __init__(self, run: RunConfig) -> None:
+    def __init__(self, run: RunSettings, names: Sequence[str]) -> None:
         self._run, self._rules = run, _Rules(run)
-        self._policies = {name: load(name, seed=run.eval_first_seed) for name in run.baselines}
+        self._policies = {name: load(name, seed=run.eval_first_seed) for name in names}
         self._early: dict[Job, Any] = {}
         self._background = ExitStack()
         self.verdict_episodes, self.served_episodes = self._rules.verdict_episodes, self._rules.served_episodes
@@ -137,7 +137,7 @@ class Baselines:
         return self._early[job] if job in self._early else self._rules.play(job)
 
 
-def _may_score_early(run: RunConfig) -> bool:
+def _may_score_early(run: RunSettings) -> bool:
     """A time limit is for learning alone, and a user's function may depend on the state of this process."""
     env, agents = run.env, run.agents
     has_user_code = env.reward.function or (env.buyers and env.buyers.choice) or run.market.payment not in (None, *PAYMENT_RULES)
@@ -145,10 +145,10 @@ def _may_score_early(run: RunConfig) -> bool:
 
 
 @contextmanager
-def evaluating_baselines(run: RunConfig) -> Iterator[Baselines]:
-    baselines = Baselines(run)
+def evaluating_baselines(run: RunSettings, names: Sequence[str]) -> Iterator[Baselines]:
+    baselines = Baselines(run, names)
     try:
-        if run.baselines and _may_score_early(run):
+        if names and _may_score_early(run):
             baselines.start()
         yield baselines
     finally:

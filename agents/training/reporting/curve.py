@@ -16,7 +16,7 @@ SEED = 3_000_000
 POINTS = 10
 """Of a whole run, and of its first DENSE_STEPS, in which most is learned."""
 DENSE_STEPS = 1_000_000
-MAX_DENSITY = 35
+MAX_DENSITY = 50
 """Points are at least this part of a run apart, since closer ones cost time and show nothing new."""
 RECORDED_POINTS = 4
 """Of a whole run under recorded demand, whose episodes last a day."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from omegaconf import OmegaConf
 
-from wwwserve.agents.training.config.derived_defaults import FORMER_VALUES, SHARE, defaults_in, has_own_search
+from wwwserve.agents.training.config.derived_defaults import FORMER_VALUES, SHARE, SHORT_SEARCH, defaults_in, has_own_search
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.agents.training.stored.inputs import Run, with_stored_lengths
@@ -42,7 +42,7 @@ def with_former_defaults(run: Run, folder: Path, given: Collection[str] = ()) ->
     if stored.get("agents", {}).get("name") != run.agents.name:
         return run
     former = {key_of(override) for override in former_overrides(stored)} - set(given)
-    if run.quote_search and run.quote_search.share == 1 and "quote_search.share" in former:
+    if run.quote_search and run.quote_search.share in (1, SHORT_SEARCH) and "quote_search.share" in former:
         run = replace(run, quote_search=replace(run.quote_search, share=0.0))
     if isinstance(run.agents, Learner) and run.agents.peer_weight and run.agents.heads and "agents.heads" in former:
         run = run if "price" in run.agents.heads else replace(run, agents=replace(run.agents, heads=None))
