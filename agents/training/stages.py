@@ -1,6 +1,5 @@
 """The stages of a run, in order. `train_policy` is the default run."""
 
-import time
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -77,25 +76,23 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     from wwwserve.agents.training.learning import export_policy, learn  # only a learner needs torch
 
     run, folder = start.run, start.folder
-    began_cpu_s = time.process_time()
     _keep_warm_start(recipe.agents, folder)
     batch = recipe.batch(start.seed, available_cpus())
     settings = start.with_time_left(recipe.learner_settings(batch))
 
-    with evaluating_baselines(run) as baselines:
+    with evaluating_baselines(run, run.baselines) as baselines:
         trained, quote = learn(recipe, settings, batch, tracker, seed=start.seed, **start.options)
         policy = export_policy(run, trained, quote, tracker, folder=folder, command=start.command)
-        return _evaluate_policy(recipe, start, tracker, baselines, began_cpu_s, policy, trained.steps, trained.wall_s)
+        return _evaluate_policy(recipe, start, tracker, baselines, policy, trained.steps, trained.wall_s)
 
 
 def prepare_policy(recipe: ExportedRecipe, start: Start, tracker: Tracker) -> Result:
     """Do `train_policy` for levels that another trainer has learned."""
     from wwwserve.agents.training.exported import prepare_export  # its checkpoints need torch
 
-    began_cpu_s = time.process_time()
     policy, steps, wall_s = prepare_export(recipe, tracker, start.folder, start.resumed, start.command)
-    with evaluating_baselines(start.run) as baselines:
-        return _evaluate_policy(recipe, start, tracker, baselines, began_cpu_s, policy, steps, wall_s)
+    with evaluating_baselines(start.run, start.run.baselines) as baselines:
+        return _evaluate_policy(recipe, start, tracker, baselines, policy, steps, wall_s)
 
 
 def _evaluate_policy(
@@ -103,7 +100,6 @@ def _evaluate_policy(
     start: Start,
     tracker: Tracker,
     baselines: Baselines,
-    began_cpu_s: float,
     policy: Path,
     steps: int,
     wall_s: float,
@@ -113,7 +109,7 @@ def _evaluate_policy(
     subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
     evaluation, behaviour = baselines.evaluate(subject)
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
-    verdict = play_verdict(run, result, baselines, began_cpu_s)
+    verdict = play_verdict(run, result, baselines)
     scores = report_scores(run, subject, result, tracker, verdict)
     try:
         assessment = recipe.assess(result, verdict, baselines, tracker)
@@ -131,7 +127,7 @@ def _evaluate_baseline(run: RunConfig, folder: Path, tracker: Tracker) -> Result
         subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
     else:
         subject = load(run.agents.name, seed=run.eval_first_seed)
-    with evaluating_baselines(run) as baselines:
+    with evaluating_baselines(run, run.baselines) as baselines:
         evaluation, behaviour = baselines.evaluate(subject)
     result = Result(run.title, folder, None, 0, 0.0, subject.name, evaluation, run.scored_metric)
     tracker.log(report_scores(run, subject, result, tracker), result.agent_steps)

@@ -116,7 +116,8 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_pat
     stored, out = json.loads((tmp_path / "evaluation.json").read_text()), capsys.readouterr().out
     lead = welfare(policy, run.eval_first_seed, 16) - welfare("pricing_autoscaler", run.eval_first_seed, 16)
     assert (stored["seeds"], stored["verdict"]["lead"][0]) == (2, pytest.approx(lead, rel=1e-5))
-    assert "In 144 agent-steps" in out and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in out
+    summary = "\n".join(stored["summary"])
+    assert "In 144 agent-steps" in summary and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in summary
     limits = map(stored["rival"].get, ("rule_as_trained", "rule_make_or_buy", "rule_check_prices"))
     rival = Deployment("rival", "tuned_pricing_rule", "fallback", *limits)
     advice = read_card(policy)["advice"]
@@ -133,7 +134,8 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_pat
     *_, scores = csv.DictReader((tmp_path / "metrics.csv").read_text().splitlines())
     logged = [float(scores[f"eval/{name}"]) for name in ("lead", "lead_as_trained", "lead_without_limits", "owner_gain")]
     assert logged == pytest.approx([lead, *leads], rel=1e-5)
-    assert re.search(r"Without limits on 16 .*\n\nAmong providers .* one owner .*\nServed as trained on 16 .*\n\nwatch it", out)
+    assert re.search(r"report: .*\n\nAmong providers .* one owner .*\nServed as trained on 16 .*\n\nwatch it", out)
+    assert out.count("means of") == 1 and (len(stored["served"]), len(stored["validation"])) == (4, 2)
     own = stored["policies"]["ppo_tiny"]
     assert own["agent_steps"] == 66_883_840 + 144
     assert own["learned_quote"] == load(policy).has_learned_quote == ("learned quote: ppo_tiny" in out)

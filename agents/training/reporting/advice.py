@@ -58,24 +58,32 @@ class Advice:
         return f"Validation on other episodes advises serving {self.policy} under reserve={self.reserve}."
 
 
-def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> tuple[list[ServedResult], Advice | None]:
+def advise_reserve(
+    run: RunSettings, policy: Path, tracker: Tracker, steps: int, validation: list[ServedResult] | None = None
+) -> tuple[list[ServedResult], Advice | None]:
     """Score a policy as served, and choose its limits.
 
     The reserve is that with the higher welfare in validation, unless only the other one meets the target.
+    validation   gets those results; nothing is printed then
     """
     if not run.trains_provider:
         return [], None
+    is_shown = validation is None
     episodes, target = validation_episodes(run), target_of(run)
     reserves = dict.fromkeys([FALLBACK, run.served_reserve] if run.market.payment else [run.served_reserve])
     candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in reserves]
-    served = _score(run, candidates, episodes, tracker, steps)
+    served = _score(run, candidates, episodes, tracker, steps, is_shown=is_shown)
     if not run.market.payment:
         return served, None
     usual = Simulation(env=run.env.for_training(), market=run.market)
-    results = _compare(usual, candidates, episodes, VALIDATION_SEED, "validation")
+    results = _compare(usual, candidates, episodes, VALIDATION_SEED, "validation", is_shown=is_shown)
+    if validation is not None:
+        validation += results
     best = max(reversed(results), key=lambda result: (result.attainment.mean() >= target, result.rewards.sum()))
     reason = "it has the highest welfare" + (" that meets the target" if best.attainment.mean() >= target else "")
     limit = _advise_make_or_buy(usual, best.deployment, run.eval_seeds) if leaves_make_or_buy_open(run) else (None, None)
+    if is_shown and limit[1]:
+        print(f"advice: {'keep' if limit[0] else 'lift'} the make-or-buy limit while this policy decides, since {limit[1]}")
     return served, Advice(THIS_POLICY, best.deployment.reserve, target, reason, *limit)
 
 
@@ -134,7 +142,6 @@ def _advise_make_or_buy(simulation: Simulation, deployment: Deployment, episodes
         f"among peers at the highest markup, one owner {'loses' if loses else 'does not clearly lose'} without it "
         f"({gain.mean():+,.0f} ±{margin:,.0f} of its reward, in {episodes} validation episodes)"
     )
-    print(f"advice: {'keep' if loses else 'lift'} the make-or-buy limit while this policy decides, since {reason}")
     return loses, reason
 
 
@@ -149,23 +156,28 @@ def advise_fine_tuning(
     return results, _explain(run, by_deployment[advised], by_deployment[shipped], reason)
 
 
-def _score(run: RunSettings, candidates: Sequence[Deployment], episodes: int, tracker: Tracker, steps: int) -> list[ServedResult]:
+def _score(
+    run: RunSettings, candidates: Sequence[Deployment], episodes: int, tracker: Tracker, steps: int, *, is_shown: bool = True
+) -> list[ServedResult]:
     """Print and log the candidates beside the default provider and the constant."""
     others = [replace(other, reserve=candidates[-1].reserve) for other in (shipped_provider(run.market), control(run.market))]
     days = f", on {run.env.recorded.split or 'test'} days" if run.env.recorded else ""
     title = f"as served{days}, at a target of {target_of(run):g}"
-    results = _compare(run, [*candidates, *others], episodes, run.eval_first_seed, title)
+    results = _compare(run, [*candidates, *others], episodes, run.eval_first_seed, title, is_shown=is_shown)
     tracker.table("eval/served", COLUMNS, served_rows(results), steps)
     return results
 
 
-def _compare(simulation: Simulation, deployments: Sequence[Deployment], episodes: int, seed: int, title: str) -> list[ServedResult]:
+def _compare(
+    simulation: Simulation, deployments: Sequence[Deployment], episodes: int, seed: int, title: str, *, is_shown: bool = True
+) -> list[ServedResult]:
     results = []
     with progress_bar(title.partition(",")[0], len(deployments)) as advance:
         for deployment in deployments:
             results.append(play_served(simulation, deployment, episodes, seed))
             advance()
-    show(served_table(results, title))
+    if is_shown:
+        show(served_table(results, title))
     return results
 
 

@@ -1,7 +1,6 @@
 """What a run has found out about its policy, in one record. Each kind of run makes its own."""
 
 import json
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -13,7 +12,7 @@ from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.report import summary
 from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.served import Deployment, ServedResult, play_served, shipped_provider
+from wwwserve.agents.evaluation.served import COLUMNS, Deployment, ServedResult, play_served, served_rows, shipped_provider
 from wwwserve.agents.evaluation.statistics import Estimate, mean, paired_difference
 from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import read_card, stage_steps
@@ -38,28 +37,25 @@ class Assessment:
     curves: "Curves"
     sentences: Sequence[str]
     headline: Sequence[Comparison] = ()  # on further episodes
-    conclusion: Sequence[str] = ()  # ends the text, and replaces the sentences in report.png
+    conclusion: Sequence[str] = ()  # replaces the sentences in the terminal and in report.png
     metrics: dict[str, float] = field(default_factory=dict)
     served: Sequence[ServedResult] = ()
     advice: Advice | None = None
     commands: Callable[[RunSettings, Path, Path], str] = next_commands  # for the published policy and the run's folder
 
 
-def play_verdict(run: RunSettings, result: Result, baselines: "Baselines", began_cpu_s: float) -> Comparison | None:
+def play_verdict(run: RunSettings, result: Result, baselines: "Baselines") -> Comparison | None:
     """Compare the policy with the game's best rule on more episodes."""
     if not baselines.has_verdict:
         return None
     assert result.policy
     rule, seed, episodes = run.game.best_rule, run.eval_first_seed, baselines.verdict_episodes
-    before_s = time.process_time()
     subject = load_trained(result.policy, sample_seed=seed)
     with progress_bar("verdict", 2) as advance:
         metrics = {subject.name: {"welfare": welfare_by_episode(run, subject, seed, episodes)}}
         advance()
         metrics[rule] = {"welfare": baselines.welfare(rule)}
         advance()
-    now_s = time.process_time()
-    print(f"verdict: {episodes} episodes took {now_s - before_s:.1f} of the run's {now_s - began_cpu_s:.1f} CPU seconds so far")
     return Comparison(metrics, subject.name, rule, "the game's best rule")
 
 
@@ -81,14 +77,16 @@ def assess_policy(
     """Also find out how nodes should serve the policy, and compare it with the rival in that way."""
     assert result.policy
     notes = _score_quote(run, result, tracker)
-    served, advice = advise_reserve(run, result.policy, tracker, result.agent_steps)
+    rule, seed, name = run.game.rival, run.eval_first_seed, result.subject
+    meets_rival = bool(verdict and run.trains_provider and run.market.payment) and rule in result.evaluation.played and rule != name
+    validation: list[ServedResult] = []
+    served, advice = advise_reserve(run, result.policy, tracker, result.agent_steps, validation if meets_rival else None)
     plain = assess(run, result, verdict)
     plain = replace(plain, sentences=[*plain.sentences, *notes, *([str(advice)] if advice else [])], served=served, advice=advice)
-    rule, seed, name = run.game.rival, run.eval_first_seed, result.subject
-    if not (verdict and advice and rule in result.evaluation.played) or rule == name:
+    if not (verdict and advice and meets_rival):
         return plain
 
-    began_s, episodes = time.process_time(), baselines.served_episodes
+    episodes = baselines.served_episodes
     subject = Deployment(name, str(result.policy.resolve()), advice.reserve, as_trained=True, make_or_buy=advice.make_or_buy)
     peers = subject.with_equal_limits(rule, rule)
     with progress_bar("lead as trained", 3) as advance:
@@ -99,7 +97,6 @@ def assess_policy(
         best, along = baselines.best_rival(), baselines.served(peers).metrics()
         metrics = {**verdict.metrics, rule: {"welfare": baselines.welfare(rule)}}
         advance()
-    print(f"lead over {rule}: {episodes} episodes took {time.process_time() - began_s:.1f} CPU seconds")
     rival, rivals = best.deployment, best.metrics()
     as_trained = Comparison(
         {name: everyone, rule: rivals}, name, rule, "the best rule that a node can run", condition="Served as trained"
@@ -112,12 +109,15 @@ def assess_policy(
     stored = {"rule": rule, "episodes": episodes, **{key: rounded(lead) for key, lead in leads.items()}}
     stored["episodes_without_limits"] = verdict.episodes
     stored |= {"rule_as_trained": rival.as_trained, "rule_make_or_buy": rival.make_or_buy, "rule_check_prices": rival.check_prices}
+    sentences = [*plain.sentences, summary.describe_lead(unlimited)]
+    tables = {"served": served, "validation": validation}
+    more = {key: [dict(zip(COLUMNS, row, strict=True)) for row in served_rows(results)] for key, results in tables.items()}
     file = result.folder / "evaluation.json"
-    write_results(file, json.loads(file.read_bytes()) | {"rival": stored})
+    write_results(file, json.loads(file.read_bytes()) | {"rival": stored, **more, "summary": sentences})
     return replace(
         plain,
         comparison=replace(plain.comparison, reference=rule),
-        sentences=[*plain.sentences, summary.describe_lead(unlimited), ""],
+        sentences=sentences,
         headline=[owner, replace(as_trained, condition="All providers")],
         conclusion=[summary.describe_owner_gain(owner), summary.describe_lead(as_trained)],
         metrics={name: value for key, lead in leads.items() for name, value in lead_metrics(key, lead).items()},

@@ -114,4 +114,4 @@ def report(run: RunConfig, result: Result, assessment: Assessment, behaviour: Be
     if draw_report(path, title, summary, assessment.curves, assessment.comparison, behaviour, assessment.headline):
         tracker.picture("eval/report", path, result.agent_steps)
         print(f"report: {path}, and evaluation.json beside it")
-    print("", *assessment.sentences, *assessment.conclusion, "", sep="\n")
+    print("", *summary, "", sep="\n")
