@@ -2,11 +2,12 @@
 
 import io
 import json
+import os
 import re
 import shlex
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import redirect_stderr, suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stderr, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import cache, cached_property
 from pathlib import Path
@@ -21,6 +22,7 @@ from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digest
 from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, UNUSED, fingerprint, named_contents, settings_of, without_unused
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
+from wwwserve.agents.policies.registry import folder_of, names_path
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.stored.former_defaults import undoing_overrides
 from wwwserve.agents.training.stored.self_play import self_play_overrides
@@ -227,6 +229,24 @@ def read_entry(path: Path) -> dict[str, Any]:
     return entry
 
 
+class Refusals:
+    """Collects the stored entries that stand in a command's way, so that one error names them all."""
+
+    def __init__(self) -> None:
+        self._by_place: dict[str, str] = {}
+
+    @contextmanager
+    def collecting(self) -> Iterator[None]:
+        try:
+            yield
+        except ConfigError as error:
+            self._by_place.setdefault(str(error).partition(": ")[0], str(error))
+
+    def raise_any(self) -> None:
+        if self._by_place:
+            raise ConfigError("\n".join(self._by_place.values()))
+
+
 def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
     """Raise ConfigError if `path` holds an entry of other settings."""
     entry = read_entry(path) if path.exists() else {}
@@ -263,21 +283,50 @@ def former_fingerprint(task: Task, run: RunConfig) -> str:
     return fingerprints(task, settings, is_trained=True)["fingerprint"]
 
 
-def check_folder(folder: Path, task: Task) -> None:
-    """Check all entries that a task's table will show: raise ConfigError for another market, and warn of other source."""
+def check_folder(folder: Path, task: Task, refusals: Refusals | None = None) -> None:
+    """Check all entries that a task's table will show: refuse other markets and episodes, and warn of other source."""
     current = {is_trained: fingerprints(task, None, is_trained=is_trained) for is_trained in (False, True)}
     way_out = f"delete {folder}, or set output=FOLDER"
-    commits = []
+    commits, collected = [], refusals or Refusals()
     for path in sorted(folder.glob("*.json")):
         entry = read_entry(path)
-        facts = current["seed" in entry]
+        facts, episodes = current["seed" in entry], len(entry["welfare"])
         if entry.get("market_fingerprint") not in {None, facts["market_fingerprint"]}:
             raise ConfigError(f"{path}: was made with other settings, weights or user files of the market; {way_out}")
+        with collected.collecting():
+            if episodes != task.episodes:
+                rule = f"was made with other settings: {episodes} episodes, not {task.episodes}"
+                raise ConfigError(f"{path}: {rule}; set episodes={episodes}, delete it, or set output=FOLDER")
         if entry.get("source_fingerprint") != facts["source_fingerprint"]:
             commits.append((entry.get("commit") or "unknown")[:7])
+    if refusals is None:
+        collected.raise_any()
     if commits:
         origin = f"another version of wwwserve (commit {', '.join(sorted(set(commits)))})"
         warn_once(f"{folder}: {len(commits)} entries come from {origin} and may be stale; to score them again, {way_out}")
+
+
+def origin_of(name: str, path: Path) -> dict[str, str]:
+    """Say where the policy of an entry is, as seen from the entry's folder, and what it holds. A rule has no files."""
+    folder = folder_of(name)
+    if folder is None:
+        return {}
+    place = os.path.relpath(folder.resolve(), path.parent.resolve()) if names_path(name) else folder.name
+    return {"policy": place, "policy_digest": _digest_of(folder)}
+
+
+def _digest_of(folder: Path) -> str:
+    return fingerprint(list(named_contents(str(folder.resolve()))), sources=())
+
+
+def is_stale(entry: Mapping[str, Any], folder: Path) -> bool:
+    """Return whether an entry's policy has been exported again. Entries up to 0.16.0 do not say where it is."""
+    if "policy" not in entry:
+        return False
+    policy = folder / entry["policy"] if (folder / entry["policy"]).is_dir() else folder_of(entry["policy"])
+    with suppress(ConfigError):
+        return policy is not None and policy.is_dir() and _digest_of(policy) != entry["policy_digest"]
+    return False
 
 
 def _scores(task: Task, policy: "LoadedPolicy") -> dict[str, Any]:
@@ -288,9 +337,10 @@ def _scores(task: Task, policy: "LoadedPolicy") -> dict[str, Any]:
 def enter_policy(name: str, task: Task, facts: Mapping[str, Any], path: Path) -> None:
     from wwwserve.agents.policies.policy import load
 
+    origin = origin_of(name, path)
     played = _scores(task, load(name, seed=FIRST_SEED))
     check_entry(path, facts)  # another run may have written it meanwhile
-    write_results(path, {**facts, "commit": source().commit, **played})
+    write_results(path, {**facts, **origin, "commit": source().commit, **played})
 
 
 def enter_training(

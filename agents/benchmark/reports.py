@@ -1,8 +1,10 @@
 """The table and the figure of each benchmark of conf/benchmark."""
 
 import math
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import cycle
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -38,6 +40,15 @@ def with_quote_note(table: str, names: Iterable[str]) -> str:
     """Name the policies with a learned quote under their table."""
     note = quote_note(f"`{name}`" for name in names)
     return f"{table}\n\n{note}" if note else table
+
+
+def with_stale_marks(table: str, names: Mapping[Path, str]) -> str:
+    """Mark the rows of policies that have changed since their entries, which are the keys, were made."""
+    for name in set(names.values()):
+        table = re.sub(rf"^(\| `{re.escape(name)}`) {{0,8}}(?= )", r"\1 (stale)", table, flags=re.MULTILINE)
+    for path, name in names.items():
+        table += f"\n\n`{name}` has changed since it was scored; delete {path}, and name the policy again."
+    return table
 
 
 def _has_scale(result: TaskResult) -> bool:

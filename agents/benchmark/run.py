@@ -18,6 +18,7 @@ from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.entries import (
     ALONE,
     PROVIDER_RULES,
+    Refusals,
     StoredTable,
     Task,
     check_folder,
@@ -27,6 +28,7 @@ from wwwserve.agents.benchmark.entries import (
     file_name,
     fingerprints,
     is_missing,
+    is_stale,
     population_facts,
     read_entry,
     settings_digest,
@@ -128,13 +130,15 @@ def main(arguments: Sequence[str]) -> int:
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
     tasks = {name: continued_task(task, settings.folder / name) for name, task in settings.chosen_tasks.items()}
     settings = replace(settings, benchmark=replace(settings.benchmark, tasks=settings.benchmark.tasks | tasks))
+    refusals = Refusals()
     for name, task in tasks.items():
-        check_folder(settings.folder / name, task)
+        with refusals.collecting():
+            check_folder(settings.folder / name, task, refusals)
     cores = available_cpus()
     workers = settings.workers or min(cores, 8)
     threads = max(1, cores // workers)
-    trainings = list(training_jobs(settings, threads))
-    policies = list(policy_jobs(settings))
+    trainings = list(training_jobs(settings, threads, refusals))
+    policies = list(policy_jobs(settings, refusals))
     if policies:
         with warning_once(policies) as jobs:
             run_jobs("policies", jobs, workers)
@@ -142,12 +146,14 @@ def main(arguments: Sequence[str]) -> int:
     with warning_once(trainings) as jobs:
         run_jobs("trainings", jobs, workers)
 
-    from wwwserve.agents.benchmark.reports import REPORTS, with_quote_note
+    from wwwserve.agents.benchmark.reports import REPORTS, with_quote_note, with_stale_marks
     from wwwserve.agents.evaluation.plots import draw_figure
 
     report = REPORTS[settings.benchmark.report]
     results = scores.read(settings.folder, settings.chosen_tasks, settings.benchmark.policies)
     table = with_quote_note(report.table(results), (name for result in results.values() for name in result.with_learned_quote))
+    stored = ((path, read_entry(path)) for name in results for path in sorted((settings.folder / name).glob("*.json")))
+    table = with_stale_marks(table, {path: entry["name"] for path, entry in stored if is_stale(entry, path.parent)})
     write_whole(settings.folder / "table.md", f"{table}\n".encode())
     print(f"{table}\n\nwrote {settings.folder / 'table.md'}")
     if settings.benchmark.report == "populations" or any(result.learners for result in results.values()):
@@ -158,10 +164,11 @@ def main(arguments: Sequence[str]) -> int:
     return 0
 
 
-def policy_jobs(settings: Settings) -> Iterator[Job]:
-    """Check every policy, and plan its missing entries."""
+def policy_jobs(settings: Settings, refusals: Refusals | None = None) -> Iterator[Job]:
+    """Check every policy, and plan its missing entries. The error at its end also names the earlier `refusals`."""
     from wwwserve.agents.policies.policy import load, with_distinct_names
 
+    refusals = refusals or Refusals()
     of_classes: list[Path] = []
     for task_name, task in settings.chosen_tasks.items():
         simulation = task.simulation
@@ -187,14 +194,17 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             facts |= fingerprints(task, list(named_contents(name)), is_trained=False)
             if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
-            if path in of_classes or is_missing(path, facts, task, depends):
-                yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
+            with refusals.collecting():
+                if path in of_classes or is_missing(path, facts, task, depends):
+                    yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
+    refusals.raise_any()
     for path in of_classes:  # only now: a command that is refused deletes nothing
         path.unlink(missing_ok=True)
 
 
-def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
+def training_jobs(settings: Settings, threads: int, refusals: Refusals | None = None) -> Iterator[Job]:
     """Check every training, and plan those with a missing entry; tasks that learn in one market share them."""
+    collected = refusals or Refusals()
     benchmark, tasks = settings.benchmark, settings.chosen_tasks
     learners = benchmark.learners if settings.learners is None else settings.learners
     steps = [f"agents.steps={settings.steps}"] if settings.steps else []
@@ -212,8 +222,11 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task), **inputs}
-            if is_missing(path, facts, task, depends, run):
-                missing[seed, overrides][path] = task, facts
+            with collected.collecting():
+                if is_missing(path, facts, task, depends, run):
+                    missing[seed, overrides][path] = task, facts
+    if refusals is None:
+        collected.raise_any()
     for (seed, overrides), entries in missing.items():
         path = next(iter(entries))
         work = partial(enter_training, [*overrides, f"seed={seed}"], entries, threads, benchmark.report in {"learners", "speed"})

@@ -1,15 +1,17 @@
 """Searches a learner's settings with Optuna: `wwwserve tune env=paper-1 agents=ppo trials=20`.
 
 A trial is one training, judged on validation seeds: those of the evaluation stay unseen. conf/tune.yaml holds the space. The same
-command goes on with a search that was stopped.
+command goes on with a search that was stopped, or joins one that runs.
 """
 
 import json
 import shlex
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stdout, suppress
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from dataclasses import asdict, dataclass, fields, replace
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -22,7 +24,7 @@ from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.stored.inputs import Inputs
 from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
 from wwwserve.agents.training.stored.resume import changed_settings, resume_path, with_stored_settings
-from wwwserve.agents.training.stored.run_state import write_variant
+from wwwserve.agents.training.stored.run_state import locked, write_variant
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
@@ -42,6 +44,8 @@ EXAMPLES = {
 STUDY_FILE = "study.db"
 TICKS = 20
 """Parts of a trial after which it may be pruned."""
+_WORKER_SEED_OFFSET = 1_000_003
+"""Between the samplers of commands that share a search. It exceeds the largest number of trials."""
 
 
 @dataclass(frozen=True)
@@ -223,8 +227,6 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
 
     folder = folder or _folder_of(search)
     print(f"search: {folder}, with sweep_metric={search.scored_metric}")
-    _check_inputs(search, folder)
-    first_trial = _first_trial(folder)
 
     def run(trial: optuna.Trial) -> float:
         """Train with drawn settings; returns the score on the validation seeds."""
@@ -243,18 +245,44 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         with (trial_folder / "output.txt").open("w", encoding="utf-8") as text, redirect_stdout(text):
             return train(run, trial_folder, _pruner(trial, run.agents.steps)).score  # type: ignore[union-attr]
 
-    study = optuna.create_study(
-        study_name=folder.resolve().name,
-        storage=f"sqlite:///{folder / STUDY_FILE}",
-        direction="maximize",
-        load_if_exists=True,
-        pruner=optuna.pruners.MedianPruner(n_warmup_steps=round(search.prune_from * TICKS)),
-    )
-    ended = len(study.get_trials(states=(optuna.trial.TrialState.COMPLETE, optuna.trial.TrialState.PRUNED)))
-    study.sampler = optuna.samplers.TPESampler(seed=search.seed + ended, n_startup_trials=search.startup_trials)
-    if ended < search.trials:
-        study.optimize(run, search.trials - ended, catch=LearningError)
+    with _first_free_lock(_again_and_again(folder / ".locks" / "setup")):
+        _check_inputs(search, folder)
+        first_trial = _first_trial(folder)
+        study = optuna.create_study(
+            study_name=folder.resolve().name,
+            storage=f"sqlite:///{folder / STUDY_FILE}",
+            direction="maximize",
+            load_if_exists=True,
+            pruner=optuna.pruners.MedianPruner(n_warmup_steps=round(search.prune_from * TICKS)),
+        )
+    states = optuna.trial.TrialState.COMPLETE, optuna.trial.TrialState.PRUNED
+    with _first_free_lock(folder / ".locks" / str(number) for number in count()) as worker:
+        ended = len(study.get_trials(states=states))
+        seed = (search.seed + ended + worker * _WORKER_SEED_OFFSET) % 2**32
+        study.sampler = optuna.samplers.TPESampler(seed=seed, n_startup_trials=search.startup_trials, constant_liar=worker > 0)
+        if ended < search.trials:
+            enough = optuna.study.MaxTrialsCallback(search.trials, states)
+            study.optimize(run, search.trials - ended, catch=LearningError, callbacks=[enough])
     return study
+
+
+@contextmanager
+def _first_free_lock(folders: Iterator[Path]) -> Iterator[int]:
+    """Hold the first of these folders that no other process holds, and yield its index."""
+    with ExitStack() as stack:
+        for index, folder in enumerate(folders):
+            try:
+                stack.enter_context(locked(folder))
+            except ConfigError:
+                continue
+            yield index
+            return
+
+
+def _again_and_again(folder: Path) -> Iterator[Path]:
+    while True:
+        yield folder
+        time.sleep(0.1)
 
 
 def _pruner(trial: "Trial", steps: int) -> Callable[[Mapping[str, float], int], None]:

@@ -137,6 +137,22 @@ def test_a_folder_and_a_class_are_scored_and_never_mixed_with_other_settings(don
     assert "specialist.json: is not a benchmark entry; delete it" in capsys.readouterr().err
 
 
+def test_one_error_names_all_entries_in_the_way_and_deleting_them_gives_a_table(done, capsys):
+    assert benchmark("learners=[]", "policies=[paper]") == 0
+    assert benchmark("learners=[]", "policies=[random]", "episodes=2") == 2
+    for line in capsys.readouterr().err.splitlines():
+        Path(line.partition(": ")[0]).unlink()
+    assert benchmark("learners=[]", "policies=[random]", "episodes=2") == 0
+
+
+def test_the_row_of_a_folder_that_was_exported_again_is_marked(done, capsys):
+    for name, is_stale in ("ppo_wwwserve", False), ("ppo_general", True):
+        shutil.copytree(folder_of(name), "exported", dirs_exist_ok=True)
+        assert benchmark("learners=[]", "tasks=[tiny]", *([] if is_stale else ["policies=[./exported]"])) == 0
+        out = capsys.readouterr().out
+        assert ("` (stale)" in out) == ("has changed since it was scored; delete mine/tiny/" in out) == is_stale
+
+
 def test_a_class_is_scored_again_since_its_weights_may_have_changed(done):
     for _ in range(2):
         done.clear()

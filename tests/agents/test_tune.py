@@ -52,6 +52,18 @@ def test_trials_of_all_searches_have_different_names(tmp_path, monkeypatch) -> N
     assert len(set(runs.variants)) == 3
 
 
+@pytest.mark.long
+def test_a_command_that_joins_a_running_search_draws_other_settings_and_both_stop_at_the_total(tmp_path, monkeypatch) -> None:
+    first, second = FakeRuns(), FakeRuns()
+
+    def joined_meanwhile(*args):
+        search(monkeypatch, tmp_path, second, "trials=3")
+        return first(*args)
+
+    search(monkeypatch, tmp_path, joined_meanwhile, "trials=3")
+    assert len({run.agents.gamma for run in first.asked + second.asked}) == len(first.asked + second.asked) == 4
+
+
 @pytest.mark.e2e
 def test_a_search_that_was_stopped_goes_on_and_other_settings_are_another_search(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
