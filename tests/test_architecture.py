@@ -77,9 +77,8 @@ COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types", "w
 PURE = set("collections dataclasses enum functools math operator typing numpy wwwserve".split())
 OF_JIT = {"numba", "os"}
 """What market/jit.py needs to read RULES and to compile: the one exception to the rule that market/ is pure."""
-NAMED = re.findall(
-    r"`((?:wwwserve|envs|live_bridge|agents|tests)/[\w/]+\.py)(?::(\w+))?`", (ROOT / "docs" / "architecture.md").read_text("utf-8")
-)
+GUIDES = "".join((ROOT / page).read_text("utf-8") for page in ("docs/architecture.md", "CONTRIBUTING.md"))
+NAMED = re.findall(r"`((?:wwwserve|envs|live_bridge|agents|tests)/[\w/]+\.py)(?::(\w+))?`", GUIDES)
 
 
 @cache

@@ -72,7 +72,7 @@ def test_q_learners_plot_their_prices_under_their_own_demand_function(tmp_path: 
 
 @pytest.mark.e2e
 def test_the_manuals_new_observation_entry_is_seen_and_older_policies_still_play(tmp_path: Path) -> None:
-    manual = (EXAMPLES.parent / "docs" / "architecture.md").read_text()
+    manual = (EXAMPLES.parent / "CONTRIBUTING.md").read_text()
     feature, value = re.findall(r"`(Feature\(.*?|out\[PRICE_AT.*?)`", manual)
     package = shutil.copytree(EXAMPLES.parent / "wwwserve", tmp_path / "wwwserve", ignore=shutil.ignore_patterns("__pycache__"))
     file = package / "market" / "observation.py"

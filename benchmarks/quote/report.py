@@ -57,7 +57,7 @@ def student_interval(values: Array, form: str) -> str:
 
 def gains(results: Found) -> str:
     searched = metrics_of(results, CENTRAL_RULE, "learned")
-    labels = {ROUTER: f"`{ROUTER}`", "ppo": "`python train.py`", "cooperative": "with `agents.peer_weight=0.6`"}
+    labels = {ROUTER: f"`{ROUTER}`", "ppo": "PPO in self-play", "cooperative": "with `agents.peer_weight=0.6`"}
     rows = []
     for name, label in labels.items():
         own = metrics_of(results, name, "learned")
@@ -66,7 +66,7 @@ def gains(results: Found) -> str:
         )
     table = markdown(["policy", "welfare", "added by its quote", "lead over the central rule with a learned quote"], rows)
     by_seed = " / ".join(f"{welfare:,.0f}" for welfare in metrics_of(results, "ppo", "learned")["welfare"].mean(axis=1))
-    return f"{table}\n\nThe welfare of `python train.py` by seed is {by_seed}."
+    return f"{table}\n\nThe welfare of PPO in self-play by seed is {by_seed}."
 
 
 def harm(results: Found) -> str:

@@ -100,18 +100,32 @@ def leaving_table(results: Found) -> str:
     return markdown(["all others", "staying earns", *searches], rows)
 
 
+def _percent_over(values: Array, reference: Array) -> str:
+    scale = 100.0 / reference.mean()
+    point, low, high = lead({"own": {"welfare": scale * values}, "other": {"welfare": scale * reference}}, "own", "other")
+    return f"{point:+z.1f}% [{low:+z.1f}, {high:+z.1f}]"
+
+
 def verdict() -> str:
-    """Write the README's table: what plays in the owner's seat, and for the learned policies also in all seats."""
-    results, leaving = kept("simulator/as-trained"), kept("simulator/leaving")
-    labels = {
-        (TRAINED, AS_TRAINED): "**PPO** (`make train`, three seeds)",
-        (ROUTER, AS_TRAINED): f"the shipped `{ROUTER}`, trained much longer",
-        (OPEN_POLICY, LEARNED): f"the default provider, `{OPEN_POLICY}`",
-    }
-    rows = [[label, owner_gain(results, *key), lead_over_rival(results, *key)] for key, label in labels.items()]
-    for search, label in ("rule", "the rival, tuned for that one owner"), ("constant", "the best constant action"):
-        rows.append([label, gain_by_leaving(leaving, RIVALS, search), ""])
-    return markdown(["policy", "an owner's gain", "lead in welfare"], rows)
+    """Write the README's table: what plays in the owner's seat, and what plays in all seats."""
+    results, leaving = kept("simulator/as-trained"), kept("simulator/leaving")["markets"][RIVALS]
+    rival, seat = scores_of(results, WAVES, OPEN.rival, results["rival"]), scores_of(results, SEAT, TRAINED, AS_TRAINED)
+    trained, always_on = scores_of(results, WAVES, TRAINED, AS_TRAINED), scores_of(results, WAVES, "always_on", "none")
+
+    def in_all_seats(scores: dict[str, Array]) -> list[str]:
+        return ["" if scores is rival else _percent_over(scores["welfare"], rival["welfare"]), *format_means(scores)[:2]]
+
+    def in_one_seat(search: str) -> list[str]:
+        return [_percent_over(np.array([leaving[search]["own_reward"]]), np.array([leaving["reference"]])), "", "", ""]
+
+    rows = [
+        ["**PPO**, three seeds", _percent_over(seat["own_reward"], seat["reference"]), *in_all_seats(trained)],
+        ["the hand-written rule", "", *in_all_seats(rival)],
+        ["that rule, tuned for one owner", *in_one_seat("rule")],
+        ["the best fixed action", *in_one_seat("constant")],
+        ["all GPUs always on", "", *in_all_seats(always_on)],
+    ]
+    return markdown(["policy", "one owner switches: its reward", "all switch: their total reward", "attainment", "GPU cost"], rows)
 
 
 def _with_margin(values: Array, form: str) -> str:
@@ -131,7 +145,8 @@ def markups_table(results: Found) -> str:
                 points[column] = _with_margin(100.0 * np.subtract(own["attainment"], usual["attainment"]), ".2f")
         on_schedulers = _with_margin((live[markup] - live["reference"]) / live["rent"].mean(), ".2f") if markup in live else ""
         rows.append([markup, gains[0], on_schedulers, gains[1], *points])
-    return markdown(["fixed markup", "gain", "on schedulers", "without the check", "market's points", "without the check"], rows)
+    heads = ["fixed markup", "gain", "gain on schedulers", "gain, unchecked", "attainment, points", "attainment, unchecked"]
+    return markdown(heads, rows)
 
 
 def price_check_table(results: Found) -> str:

@@ -29,7 +29,7 @@ engine:
   kind: auto                                  # vllm | sglang | llamacpp | openai | fake | paced; auto = ask the engine
   url: http://127.0.0.1:8000                  # URL of the engine; dns+http://NAME:PORT = one engine for each address of NAME; a fake one is started inside the node, and a paced one is launched there
   name: null                                  # in metrics and commands; null = HOST:PORT
-  replicas: []                                # URLs of further engines with the same settings: a short way to write `engines`
+  replicas: []                                # URLs of further engines with the same settings, and no replica set: a short way to write `engines`
   aliases: []                                 # further names under which the node offers the engine's model
   cost_per_hour: 1                            # while it is not released, in any currency
   profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, a YAML file, or GPU:MODEL

@@ -1,4 +1,4 @@
-"""The stored study of the learned quote supports what the README says."""
+"""The stored study of the learned quote supports what its page says."""
 
 import numpy as np
 
@@ -30,6 +30,12 @@ def test_the_router_keeps_its_lead_on_the_schedulers():
     assert live.mean() > max(margin_of_error(live), 0.8 * simulated.mean())
 
 
-def test_the_default_training_leads_on_the_schedulers_as_simulated():
+def test_the_default_training_scores_on_the_schedulers_as_simulated():
+    runs = [episode["runs"][0] for episode in kept("live/leads-waves")["episodes"]]
+    differences = np.array([run["nodes"]["welfare"] - run["simulator"]["welfare"] for run in runs])
+    assert abs(differences.mean()) < margin_of_error(differences)
+
+
+def test_self_play_leads_on_the_schedulers_as_simulated():
     live, simulated = leads_on_schedulers_and_simulated("live/leads-as-trained", "ppo_wwwserve")
     assert abs((live - simulated).mean()) < margin_of_error(live - simulated)

@@ -194,6 +194,12 @@ def test_the_readme_repeats_the_measured_saving_of_default_nodes() -> None:
     assert f"save {saving} of the GPU cost" in readme and f"at most {lost} points" in readme
 
 
+def test_the_readmes_first_screen_repeats_its_table() -> None:
+    readme = (ROOT / "README.md").read_text("utf-8")
+    [(owner, market)] = re.findall(r"\| \*\*PPO.*? \+([\d.]+)% .*? \+([\d.]+)% ", readme)
+    assert f"its owner {float(owner):.0f}% more" in readme and f"the market gains {market}%" in readme
+
+
 def test_each_generated_table_stands_once() -> None:
     marks = [match.group("kind", "name") for page in PAGES for match in results.MARK.finditer(page.read_text("utf-8"))]
     assert len(marks) == len(set(marks))
