@@ -149,9 +149,9 @@ class StoredTable:
         return None
 
 
-def _undoings(run: RunConfig) -> tuple[list[str], list[str]]:
-    """Return the overrides that give the defaults of 0.16.0, and those of 0.11.0."""
-    return self_play_overrides(run), self_play_overrides(run) + undoing_overrides(run)
+def _undoings(run: RunConfig) -> tuple[list[str], ...]:
+    """Return the overrides that give the defaults of 0.16.0, those of 0.11.0, and today's without what 0.12.0 has added."""
+    return self_play_overrides(run), self_play_overrides(run) + undoing_overrides(run), undoing_overrides(run)
 
 
 def _was_trained_with(overrides: Sequence[str], task: Task, paths: Iterable[Path]) -> bool:

@@ -59,7 +59,8 @@ async def measure(replicas: int, idle_s: float) -> dict[str, float]:
         environment = os.environ | {"PODS": " ".join(addresses)}
         node = await asyncio.create_subprocess_exec(sys.executable, "-c", _NODE, *args, cwd=ROOT, env=environment)
         stack.push_async_callback(node.wait)
-        stack.callback(lambda: node.returncode is None and node.kill())
+        stack.enter_context(suppress(ProcessLookupError))  # it has ended by itself
+        stack.callback(node.kill)
         await _until_ready(await stack.enter_async_context(HttpClient()), f"http://127.0.0.1:{own}", node)
         start_s, ready_s = cpu_s(node.pid), time.monotonic()
         await asyncio.sleep(idle_s)

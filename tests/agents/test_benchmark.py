@@ -18,6 +18,7 @@ from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.statistics import on_scale
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import folder_of
+from wwwserve.agents.training.config.derived_defaults import SHORT_SEARCH
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -278,7 +279,7 @@ def test_a_policy_keeps_one_row_when_a_namesake_comes_and_goes(done, tmp_path):
         assert (tmp_path / "mine/table.md").read_text().count("own`") == rows
 
 
-@pytest.mark.parametrize(("command", "share"), [("", 0), ("quote_search.share=0", 1)])
+@pytest.mark.parametrize(("command", "share"), [("", 0), ("quote_search.share=0", SHORT_SEARCH)])
 def test_a_new_learner_takes_the_defaults_of_the_stored_ones(done, tmp_path, command, share):
     def planned(learners):
         tasks = {"tiny": TINY | {"set": ["env=tiny", "market=open"]}}

@@ -12,6 +12,7 @@ import yaml
 from wwwserve import RunConfig, configure, terms, train
 from wwwserve.agents.benchmark import run as benchmark
 from wwwserve.agents.training import cli, tune
+from wwwserve.agents.training.config.derived_defaults import SHORT_SEARCH
 from wwwserve.conf.validation import warn_once
 
 pytestmark = pytest.mark.e2e
@@ -46,7 +47,7 @@ def store(folder, run, share, *, is_of_0_11=False):
     Path(folder, "config.yaml").write_text(yaml.safe_dump(settings))
 
 
-@pytest.mark.parametrize(("resume", "shares"), [("auto", [0, 1, 0]), ("job", [1, 1, 1]), (None, [1, 0, 1])])
+@pytest.mark.parametrize(("resume", "shares"), [("auto", [0, 1, 0]), ("job", [SHORT_SEARCH, 1, 1]), (None, [SHORT_SEARCH, 0, 1])])
 def test_python_repairs_more_under_resume_auto_than_for_a_path(starts, resume, shares):
     default = replace(configure(RunConfig, LINE), resume=resume)
     yielded = replace(default, market=terms("elastic"))

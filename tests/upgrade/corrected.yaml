@@ -50,3 +50,7 @@
   The request that follows a final 500 has the size of the failed one, so an engine that is short of memory fails it too:
     - "outputs: engine > start_command > POST /v1/chat/completions > body > messages: *Hi* -> *Say OK*"
     - "outputs: engine > start_command > POST /v1/chat/completions > body > max_tokens: 1 -> 8"
+0.16.0:
+  Selfish PPO in the open market trains longer and among rivals, and the published benchmark keeps self-play:
+    - "shipped: agents *ppo*: steps * -> *among_rivals:11_000_000,3_000_000*; ent_coef * -> *among_rivals:0.001,0.003*"
+    - "shipped: benchmark *open*: learners.ppo * -> *agents.league=null*"

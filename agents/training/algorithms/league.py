@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from torch import nn
 
 from wwwserve.agents.policies.interface import Actions
-from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.settings import LeagueSettings
 from wwwserve.agents.training.markets.opponents import NOBODY, Seating
 from wwwserve.agents.training.nn.levels import sample_action
@@ -31,6 +31,8 @@ class League(Seating):
     actor     the network in training; past selves are copies of it
     random    the learner's generator
     """
+
+    named: list[LoadedPolicy]
 
     def __init__(self, settings: LeagueSettings, market: TrainingBatch, actor: nn.Module, random: torch.Generator) -> None:
         loaded = {name: load(name) for name in settings.pool}
