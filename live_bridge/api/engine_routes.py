@@ -114,7 +114,7 @@ async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: R
     """As `EngineClient.attempt`, for a request that is forwarded unchanged."""
     client, runs_model = handler.engine_client, job.path in (*GENERATING, *READING)
     engine = client.engines.engine_of(job)
-    attempt = engine.begin_attempt(job)
+    attempt = client.engines.begin_attempt(job)
     try:
         with engine.in_use(), await client.send(request, engine) as reply:
             status, headers = reply.status, passed_out(reply.headers)

@@ -318,7 +318,7 @@ class EngineClient:
 
     async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
         engine = self._engines.engine_of(job)
-        attempt = engine.begin_attempt(job)
+        attempt = self._engines.begin_attempt(job)
         execution = engine.executions[job] = Execution()
         execution.start_s = now()
         engine.in_flight += 1

@@ -23,7 +23,7 @@ from live_bridge.engine.shared_probe import PROBE_GAP_S, SharedProbe
 from live_bridge.engine.speed import Measured
 from live_bridge.errors import UserError
 from live_bridge.execution.aborts import has_aborted_choice, is_drain_error
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, Attempt, is_proxy_error
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, is_proxy_error
 from live_bridge.execution.canary import short_canary
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import EMBEDDINGS, PATHS, READING, ROUTES, TOKENIZING, with_fields
@@ -252,8 +252,8 @@ class EngineMonitor:
         length = self.models.get(self.aliases.get(model, model), {}).get("max_model_len")
         return length if isinstance(length, int) else 0
 
-    def begin_attempt(self, job: InFlightRequest) -> Attempt:
-        return job.begin_attempt(self.index)
+    def note_attempt(self, job: InFlightRequest) -> None:
+        """Called before it gets a request."""
 
     @contextmanager
     def in_use(self) -> Iterator[None]:

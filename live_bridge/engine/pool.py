@@ -114,6 +114,14 @@ class EnginePool:
     def engine_of(self, job: InFlightRequest) -> EngineMonitor:
         return self.monitors[job.engine]
 
+    def begin_attempt(self, job: InFlightRequest) -> Attempt:
+        """Begin one on `job.engine`. It names its replica, by which retries know what they have tried."""
+        engine = self.engine_of(job)
+        attempt = job.begin_attempt(engine.index)
+        attempt.endpoint = engine.endpoint
+        engine.note_attempt(job)
+        return attempt
+
     def engine_at(self, attempt: Attempt) -> EngineMonitor:
         """Return the own engine that got an attempt, or else the one that has its index now."""
         replicas = [*self.monitors, *self.unassigned] if attempt.endpoint else []

@@ -12,9 +12,10 @@ _MIN_ROOM_MB = 48
 
 def too_many_values(body: bytes, max_body_mb: int) -> str | None:
     """Return an error if the values of a body would take more than three times the limit of a body. Their text is not counted."""
+    if len(body) <= _MB // 4 or body.startswith(b"--"):  # the latter is a form
+        return None
     room_mb = max(3 * max_body_mb, _MIN_ROOM_MB)
-    is_form = body.startswith(b"--")
-    if len(body) <= _MB // 4 or is_form or _bytes_of(body, body.count(b'"')) <= room_mb * _MB:
+    if _bytes_of(body, body.count(b'"')) <= room_mb * _MB:
         return None
     if json.detect_encoding(body).startswith("utf-8") and _bytes_outside_strings(body) <= room_mb * _MB:
         return None

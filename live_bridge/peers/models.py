@@ -172,7 +172,8 @@ class ModelCatalog:
         engines = self._engine.engines
         if name not in self.own and not engines.lists(name):
             await self.refresh()  # engines load LoRA adapters while they run
-        if engines.check_models and not (name in self.own or engines.lists(name) or self._is_expected(name)):
+        is_known = name in self.own or engines.lists(name) or self._is_expected(name)
+        if engines.check_models and not (is_known or engines.takes_other_names):
             await engines.check_models()
             self.update()
         if self.is_of_peers(name) and self._is_expected(name):

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from live_bridge.clock import Clock
 from live_bridge.config import MAX_REPLICAS, NodeSettings
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.execution.attempt import Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RESPONSES
 from live_bridge.http.client import HttpClient
@@ -61,13 +60,10 @@ class ReplicaMonitor(EngineMonitor):
         if self.address is None:
             self._use(sibling.adapter)
 
-    def begin_attempt(self, job: InFlightRequest) -> Attempt:
-        attempt = super().begin_attempt(job)
-        attempt.endpoint = self.endpoint
+    def note_attempt(self, job: InFlightRequest) -> None:
         self.asked_s[self.listed_name(job.facts.model)] = self._clock.now()
         if job.is_pinned and job.path == RESPONSES:
             self.stored_s = self._clock.now()
-        return attempt
 
     def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
         super().record_speed(job, start_s)

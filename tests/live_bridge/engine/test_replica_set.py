@@ -293,7 +293,7 @@ async def test_the_number_does_not_fall_while_only_some_pods_have_a_needed_adapt
     deployment.adapters = {"10.0.0.1": ["legal"]}
     async with node_of(tmp_path, deployment, min_running=min_running) as node:
         if not min_running:
-            node.fleet.pool.pick(model="legal").begin_attempt(job_of(model="legal"))
+            node.fleet.pool.pick(model="legal").note_attempt(job_of(model="legal"))
         await node.keep(1, 300.0)
         assert deployment.commands == [] and "only some replicas have 'legal'" in node.report("why_running")["vllm-3"]
         if min_running:
@@ -309,7 +309,7 @@ async def test_the_number_does_not_fall_for_an_hour_after_a_pod_has_stored_a_res
     async with node_of(tmp_path, deployment) as node:
         job = job_of("/v1/responses", model="m")
         job.is_pinned = True
-        node.fleet.pool.first.begin_attempt(job)
+        node.fleet.pool.first.note_attempt(job)
         await node.keep(1, 3500.0)
         assert deployment.commands == []
         await node.keep(1, 200.0)
