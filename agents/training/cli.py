@@ -26,6 +26,7 @@ from wwwserve.agents.training.stored.repairs import continued, repaired_override
 from wwwserve.agents.training.stored.resume import (
     AUTO,
     command_of,
+    earlier_folder,
     find_by_command,
     find_in_sweep,
     resume_path,
@@ -176,7 +177,7 @@ def job(config: DictConfig) -> float:
             folder = _folder_in_sweep(run, folder)
         elif not run.resume and HydraConfig.get().mode == RunMode.MULTIRUN:
             run = continued(run, StoredRun(folder), given, occasion="join_sweep")
-        run = continued(run, StoredRun(folder), given, occasion="command")
+        run = continued(run, StoredRun(earlier_folder(run.resume, folder)), given, occasion="command")
         recipe_of(run).check_folder(folder)
         with locked(folder):
             score = finished_score(run, folder)

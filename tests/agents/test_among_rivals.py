@@ -1,5 +1,6 @@
 """The default training of selfish PPO: where it applies, and that everything else keeps the self-play of 0.16.0."""
 
+import json
 from dataclasses import asdict, replace
 
 import pytest
@@ -10,6 +11,7 @@ from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.policies.handover import was_trained_under_limits
 from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
+from wwwserve.agents.training.stored.run_state import store_settings
 from wwwserve.agents.training.stored.self_play import SELF_PLAY_OVERRIDES
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.envs.mixture import markets_of
@@ -26,7 +28,9 @@ def stored(folder, run, *, is_former):
         del settings["agents"][key]
     folder.mkdir(exist_ok=True)
     (folder / "config.yaml").write_text(yaml.safe_dump(settings))
-    (folder / ".releases.json").write_text('{"releases": ["0.16.0"], "frozen_readers": true}')
+    (folder / ".releases.json").write_text(
+        json.dumps({"releases": ["0.16.0"], "frozen_readers": True, "knows_rivals": not is_former})
+    )
     return StoredRun(folder)
 
 
@@ -92,6 +96,20 @@ def test_stored_work_continues_with_the_defaults_that_it_began_with(occasion, tm
     assert continued(run, begun, occasion=occasion) == former
     assert repaired_overrides(run, continued(run, begun, occasion=occasion)) == list(SELF_PLAY_OVERRIDES)
     assert continued(run, stored(tmp_path / "0", run, is_former=False), occasion=occasion) == run
+
+
+@pytest.mark.parametrize("occasion", ["python", "command", "find_run"])
+@pytest.mark.parametrize("setting", ["agents.league=null", "quote_search.share=1"])
+def test_a_former_default_that_a_user_has_chosen_is_another_run(occasion, setting, tmp_path):
+    run, chosen = run_of("resume=auto"), run_of("resume=auto", setting)
+    assert continued(run, stored(tmp_path, chosen, is_former=False), occasion=occasion) == run
+
+
+def test_a_sweep_that_was_stopped_before_its_first_run_of_ppo_keeps_self_play(tmp_path):
+    stored(tmp_path / "0", run_of("agents=mappo"), is_former=False)
+    (tmp_path / "0/.releases.json").write_text('{"releases": ["0.16.0"]}')
+    store_settings(tmp_path / "0", asdict(run_of("agents=mappo")), earlier=tmp_path / "0")
+    assert continued(run_of(), StoredRun(tmp_path / "1"), occasion="join_sweep") == run_of(*SELF_PLAY_OVERRIDES)
 
 
 def test_a_resumed_run_keeps_its_settings_also_with_more_steps(tmp_path):

@@ -20,6 +20,8 @@ STAMP_FILE = ".releases.json"
 """The `releases` of all starts, oldest first, and the guessed one `before` them. 0.13.0 would refuse these keys in STATE_FILE."""
 FROZEN_READERS = "frozen_readers"
 """A key in STAMP_FILE since the last change of a reader. The version cannot show that: a checkout has that of the last release."""
+KNOWS_RIVALS = "knows_rivals"
+"""Likewise, true if PPO trained among rivals by default at the run's first start."""
 READ = ".read_with."
 """In INPUTS_FILE, it joins the key of a file and a digest of its bytes and settings."""
 UNSTAMPED_RELEASES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0")
@@ -125,6 +127,11 @@ class StoredRun:
     def predates(self, release: str) -> bool:
         """Whether the last start was before one of UNSTAMPED_RELEASES."""
         return not self.stamps and UNSTAMPED_RELEASES.index(self.release) < UNSTAMPED_RELEASES.index(release)
+
+    @property
+    def began_before_rivals(self) -> bool:
+        """Whether its first start was under 0.16.0 or earlier."""
+        return self.exists and not self._read_json(STAMP_FILE, dict, "").get(KNOWS_RIVALS)
 
     def _read_json(self, name: str, convert: Callable[[Any], T], way_out: str) -> T:
         file = self.folder / name

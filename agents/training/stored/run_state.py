@@ -17,7 +17,7 @@ from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.jobs import digest
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.conf.stored_run import CONFIG_FILE, FROZEN_READERS, INPUTS_FILE, STAMP_FILE, STATE_FILE, StoredRun
+from wwwserve.conf.stored_run import CONFIG_FILE, FROZEN_READERS, INPUTS_FILE, KNOWS_RIVALS, STAMP_FILE, STATE_FILE, StoredRun
 from wwwserve.conf.validation import warn_once
 from wwwserve.packages import version
 
@@ -72,8 +72,9 @@ class RunState:
 def store_settings(folder: Path, settings: Mapping[str, Any], earlier: Path | None) -> None:
     """Write the settings of a start, and stamp them with this release. The run continues the one in `earlier`."""
     stamps, before = (StoredRun(earlier).stamps, StoredRun(earlier).unstamped_release) if earlier else ([], None)
+    marks = {FROZEN_READERS: True, KNOWS_RIVALS: not (earlier and StoredRun(earlier).began_before_rivals)}
     write_whole(folder / CONFIG_FILE, yaml.safe_dump(settings, sort_keys=False).encode())
-    write_results(folder / STAMP_FILE, {"releases": [*stamps, version()], "before": before, FROZEN_READERS: True})
+    write_results(folder / STAMP_FILE, {"releases": [*stamps, version()], "before": before, **marks})
 
 
 def auto_folder(settings: object) -> Path:

@@ -9,6 +9,7 @@ from omegaconf import OmegaConf
 from wwwserve.agents.training.config.derived_defaults import SELF_PLAY, SHARE, SHORT_SEARCH, defaults_in
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.stored.inputs import Run
+from wwwserve.agents.training.stored.resume import AUTO
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import derived_keys, key_of
 from wwwserve.conf.stored_run import StoredRun
@@ -36,10 +37,16 @@ def _former_keys(stored: StoredRun) -> list[str]:
 
 
 def as_stored(run: Run, stored: StoredRun, _given: Sequence[str] = ()) -> Run:
-    """Undo the defaults that the stored run went without. Its search keeps its share if only the steps change."""
-    run = _undone(run, _former_keys(stored))
+    """Undo the defaults that the stored run went without. Its search keeps its share if the steps change.
+
+    Under resume=auto, a command that drops a setting of the user's own means another run.
+    """
+    if run.resume != AUTO or stored.began_before_rivals or _began_in_self_play(stored):
+        run = _undone(run, _former_keys(stored))
     share = (stored.settings.get("quote_search") or {}).get("share")
-    if run.quote_search and SHARE in defaults_in(run) and {share, run.quote_search.share} == {SHORT_SEARCH, 1.0}:
+    has_other_steps = stored.settings.get("agents", {}).get("steps") != getattr(run.agents, "steps", None)
+    follows_steps = has_other_steps and SHARE in defaults_in(run)
+    if run.quote_search and follows_steps and {share, run.quote_search.share} == {SHORT_SEARCH, 1.0}:
         run = replace(run, quote_search=replace(run.quote_search, share=share))
     return run
 
@@ -67,10 +74,10 @@ def as_sweep_began(run: Run, new: StoredRun, _given: Sequence[str] = ()) -> Run:
 
 
 def _began_in_self_play(stored: StoredRun) -> bool:
-    """Whether a run of PPO is of an earlier release, or has gone without a default that its command gives today."""
+    """Whether a run is of an earlier release, or has gone without a default that its command gives today."""
     agents = stored.settings.get("agents", {})
     if "reward_scale" not in agents:
-        return False
+        return stored.began_before_rivals
     if "node_limits" not in agents:
         return True
     written = stored.hydra_record("config")
