@@ -145,6 +145,7 @@ def test_every_documented_function_leaves_the_process_as_it_was(monkeypatch: pyt
     ]
     envs += [call("ProviderEnv", "tiny", others="random", market="wwwserve"), call("MarketVecEnv", make())]
     envs += [call("MarketVectorEnv", call("BatchedMarket", tiny, terms, profiles))]
+    envs += [call("ProviderVecEnv", make(), others="random")]
     with unchanged():
         for env in envs:
             env.reset()

@@ -845,33 +845,33 @@ def test_a_replica_set_restarts_with_its_paused_engine_and_its_start_times(relea
     assert [replicas["wanted"] for replicas in status["replica_sets"]] == [wanted]
 
 
-STOPPED_RUN, FINISHED_RUN = Path("runs/auto/d2585cabaae8"), Path("runs/auto/e48706db5f3a")
+STOPPED_SELF_PLAY, FINISHED_SELF_PLAY = Path("runs/auto/d2585cabaae8"), Path("runs/auto/e48706db5f3a")
 
 
 @data_of("0.16.0")
 @trains
 def test_resume_auto_continues_a_run_with_the_defaults_of_its_release(release):
     run_training("resume=auto agents=ppo agents.steps=73728 seed=1 curve_seeds=0")
-    rows = list(csv.DictReader((STOPPED_RUN / "metrics.csv").read_text().splitlines()))
+    rows = list(csv.DictReader((STOPPED_SELF_PLAY / "metrics.csv").read_text().splitlines()))
     updates = {int(row["agent_steps"]): float(row["train/reward_mean"]) for row in rows if row["train/reward_mean"]}
     assert [int(row["agent_steps"]) for row in rows if row["train/reward_mean"]] == list(range(12_288, 73_729, 12_288))
     assert updates[73_728] == pytest.approx(0.93, abs=0.2)
-    assert requests_per_episode(STOPPED_RUN) == pytest.approx(6879, abs=1)
+    assert requests_per_episode(STOPPED_SELF_PLAY) == pytest.approx(6879, abs=1)
 
 
 @data_of("0.16.0")
 @trains
 def test_resume_auto_finds_a_finished_run_and_trains_nothing(release):
-    before = {name: (FINISHED_RUN / name).read_bytes() for name in ("checkpoint.pt", "evaluation.json", "metrics.csv")}
+    before = {name: (FINISHED_SELF_PLAY / name).read_bytes() for name in ("checkpoint.pt", "evaluation.json", "metrics.csv")}
     run_training("resume=auto agents=ppo agents.steps=49152 curve_seeds=0")
-    assert {name: (FINISHED_RUN / name).read_bytes() for name in before} == before
-    assert set(Path("runs/auto").glob("*/")) == {STOPPED_RUN, FINISHED_RUN}
+    assert {name: (FINISHED_SELF_PLAY / name).read_bytes() for name in before} == before
+    assert set(Path("runs/auto").glob("*/")) == {STOPPED_SELF_PLAY, FINISHED_SELF_PLAY}
 
 
 @data_of("0.16.0")
 def test_the_benchmark_of_competing_providers_keeps_its_entries(release):
     entries = {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")}
-    args = "benchmark", "benchmark=competing", f"policies=[{FINISHED_RUN}/ppo_wwwserve]", "episodes=4"
+    args = "benchmark", "benchmark=competing", f"policies=[{FINISHED_SELF_PLAY}/ppo_wwwserve]", "episodes=4"
     table = subprocess.check_output([sys.executable, "-m", "wwwserve", *args], text=True)
     assert re.search(r"-1,653 ±735 .* -452 ±431", table)
     assert {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")} == entries

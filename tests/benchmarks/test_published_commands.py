@@ -22,6 +22,8 @@ NOT_RUN = {
     r"live$|prefix_cache|routing --engines vllm|harm --paced|gateway.restarts|live.make_model": "needs vLLM: `make test-live`",
     r"algorithms|torchrl_speed|scale.sweep": "needs the environments of `make adapters`: `make test-adapters`",
     r"scale$|scale --nodes|scale.nat": "needs root for its hosts: test_scale.py and test_nat.py run it with --quick",
+    r"markets.economics --deviation": "trains several best responses, and has no smaller size",
+    r"startup$": "compiles the simulator from nothing, as its variant with --against does here",
     r"soak": "its memory can level off only in an hour",
     r"live.plans|live.publish": "trains for each plan, or needs the folder of a check that took hours",
     r"chat_templates|sizes --log|plan quantised": "needs files that the repository lacks",
@@ -37,7 +39,7 @@ EXAMPLES = {
     r"elastic": {"PART": "tune"},
     r"compare_training": {"NAME": "social"},
     r"reserve.tune": {"CPU_SECONDS": "0", "420": "0"},
-    r"fleets.live": {"[SCENARIO ...]": ""},
+    r"fleets.live": {"[SCENARIO ...] ": ""},
     r"markets.average": {"STAGE...": f"{POLICY} benchmarks/served/trained/seed_1"},
     r"markets": {"my_policies/surge,my_policies/asks": POLICY, "runs/flat,runs/per_token,runs/cost_plus,runs/second_price,": ""},
     r"": {"FOLDER": "runs/folder", "FILE": "runs/file.png", "CHECKOUT": "."},
@@ -48,8 +50,9 @@ SMALLEST = {
     r"collusion": "--sellers 2 --runs 0 --seeds 2 --decisions 512 --episodes 2",
     r"compare_training": "seeds=[0,1] steps=4000 episodes=2",
     r"elastic tune": "--trials 1",
-    r"fleets.live": "--time-scale 60",
+    r"fleets.live": "short.yaml",
     r"fleets.tune": "--generations 1",
+    r"fleets$": "short.yaml --seeds 1",
     r"fleets": "--seeds 1",
     r"live.sizing": "--engines 2 --start-s 60 --episodes 30",
     r"markets( |$)": "--episodes 2 --trials 0",
@@ -74,9 +77,14 @@ RUN = sorted({smallest(command) for command in COMMANDS if not any(re.match(patt
 
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory):
-    """Some commands write into the tree."""
+    """Some commands write into the tree, and some take a file of the reader."""
     folder = tmp_path_factory.mktemp("published") / "checkout"
     copy_working_tree(folder)
+    fleet = (folder / "benchmarks/fleets/scenarios/01-code-2-container.yaml").read_text()
+    (folder / "short.yaml").write_text(re.sub(r"(horizon_s|arrivals_until_s): .*", r"\1: 300", fleet))
+    tutorial = (folder / "docs/tutorials/population.md").read_text("utf-8")
+    for name, text in re.findall(r"cat > (\S+) <<'END'\n(.*?)END", tutorial, re.DOTALL):
+        (folder / name).write_text(text)
     return folder
 
 
