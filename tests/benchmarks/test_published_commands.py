@@ -22,7 +22,7 @@ NOT_RUN = {
     r"live$|prefix_cache|routing --engines vllm|harm --paced|gateway.restarts|live.make_model": "needs vLLM: `make test-live`",
     r"algorithms|torchrl_speed|scale.sweep": "needs the environments of `make adapters`: `make test-adapters`",
     r"scale$|scale --nodes|scale.nat": "needs root for its hosts: test_scale.py and test_nat.py run it with --quick",
-    r"markets.economics --deviation": "trains several best responses, and has no smaller size",
+    r"games|markets.economics --deviation": "its smallest size still has several whole trainings",
     r"startup$": "compiles the simulator from nothing, as its variant with --against does here",
     r"soak": "its memory can level off only in an hour",
     r"live.plans|live.publish": "trains for each plan, or needs the folder of a check that took hours",
