@@ -23,7 +23,6 @@ NOT_RUN = {
     r"algorithms|torchrl_speed|scale.sweep": "needs the environments of `make adapters`: `make test-adapters`",
     r"scale$|scale --nodes|scale.nat": "needs root for its hosts: test_scale.py and test_nat.py run it with --quick",
     r"games|markets.economics --deviation": "its smallest size still has several whole trainings",
-    r"startup$": "compiles the simulator from nothing, as its variant with --against does here",
     r"soak": "its memory can level off only in an hour",
     r"live.plans|live.publish": "trains for each plan, or needs the folder of a check that took hours",
     r"chat_templates|sizes --log|plan quantised": "needs files that the repository lacks",
@@ -57,7 +56,7 @@ SMALLEST = {
     r"live.sizing": "--engines 2 --start-s 60 --episodes 30",
     r"markets( |$)": "--episodes 2 --trials 0",
     r"plan ": "--days 0.1",
-    r"reserve.live": "env.horizon_s=120",
+    r"reserve.live": "env.horizon_s=600",
     r"routing": "--seconds 2 --repetitions 1",
     r"behaviour|capacity|false_winners|fidelity|markets.(average|economics)|plan.models|reserve.tune|results": "",
     r"": "--quick",
@@ -80,6 +79,9 @@ def checkout(tmp_path_factory):
     """Some commands write into the tree, and some take a file of the reader."""
     folder = tmp_path_factory.mktemp("published") / "checkout"
     copy_working_tree(folder)
+    history = folder.with_name("history")  # some compare with an earlier release
+    subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, history], check=True)
+    (history / ".git").rename(folder / ".git")
     fleet = (folder / "benchmarks/fleets/scenarios/01-code-2-container.yaml").read_text()
     (folder / "short.yaml").write_text(re.sub(r"(horizon_s|arrivals_until_s): .*", r"\1: 300", fleet))
     tutorial = (folder / "docs/tutorials/population.md").read_text("utf-8")

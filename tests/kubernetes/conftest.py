@@ -1,13 +1,22 @@
 import pytest
 
+from benchmarks.live.engines import download
 from tests.deploy.boot import skip_reason
 from tests.kubernetes.cluster import running_cluster
+from tests.live_bridge.vllm.servers import PYTHON
 
 VERSIONS = "kubelet --version; etcd --version | sed -n 1p; containerd --version; coredns -version | sed -n 1p; docker --version"
 
 
 @pytest.fixture(scope="package")
-def cluster():
+def small_model(request):
+    """Its folder, if a test needs it. The guest's network, which `cluster` enters, cannot download it."""
+    is_needed = PYTHON.exists() and not skip_reason() and any("real_vllm" in item.nodeid for item in request.session.items)
+    return download("HuggingFaceTB/SmolLM2-135M-Instruct", PYTHON) if is_needed else None
+
+
+@pytest.fixture(scope="package")
+def cluster(small_model):
     if reason := skip_reason():
         pytest.skip(reason)
     with running_cluster() as running, running.network():
