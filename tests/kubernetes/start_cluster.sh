@@ -13,6 +13,8 @@ ip link add pods type bridge
 ip address add $MACHINE/20 dev pods
 ip link set pods up
 ip route add $SERVICES dev pods
+# The kernel would remember an attempt to reach a Service before kube-proxy knows it, and misroute the next one from that port.
+iptables -A OUTPUT -d $SERVICES -j REJECT
 ip address add 172.17.0.1/32 dev lo # where the base image's pip looks for wheels
 sysctl -qw net.ipv4.ip_forward=1 net.bridge.bridge-nf-call-iptables=1
 cat >/etc/cni/net.d/pods.conflist <<END
