@@ -158,6 +158,12 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     return actor.eval()
 
 
+def copy_network(network: torch.nn.Module) -> torch.nn.Module:
+    """Like `deepcopy`, which fails on a result that a layer has kept, as under `weight_norm`."""
+    outputs = (value for layer in network.modules() for value in vars(layer).values() if isinstance(value, torch.Tensor))
+    return copy.deepcopy(network, {id(value): value.detach().clone() for value in outputs})
+
+
 def copy_actor(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     if isinstance(policy, SB3Policy | Network):
         _check_observations(policy, name)
@@ -168,10 +174,8 @@ def copy_actor(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     has_rnn = any(isinstance(layer, torch.nn.RNNBase | torch.nn.RNNCellBase) for layer in policy.modules())
     if has_rnn and len(inspect.signature(policy.forward).parameters) > 1 and not hasattr(policy, "memory_size"):
         raise PolicyError(f"{name}: its forward takes a state. {RECURRENT_RULE}; set memory_size = 0 if it keeps none")
-    outputs = (value for layer in policy.modules() for value in vars(layer).values() if isinstance(value, torch.Tensor))
-    detached = {id(value): value.detach().clone() for value in outputs}  # torch refuses to copy a result that a layer has kept
     try:
-        actor = copy.deepcopy(policy, detached).cpu().float()
+        actor = copy_network(policy).cpu().float()
     except Exception as error:
         raise PolicyError(
             f"{name}: export must copy the network, but copying {type(policy).__name__} raises {error!r}; "

@@ -167,7 +167,8 @@ def _copy_env(env: Any) -> Any:
     memo |= {id(writer): None for layer in layers if (writer := getattr(layer, "__dict__", {}).get("results_writer"))}
     memo |= {id(members): members for wrapper in wrappers if (members := vars(wrapper).get("class_attributes"))}
     held = (value for layer in layers for value in getattr(layer, "__dict__", {}).values())
-    memo |= {id(value): value for value in held if isinstance(value, BasePolicy | BaseAlgorithm)}
+    models = [value for value in held if isinstance(value, BasePolicy | BaseAlgorithm)]
+    memo |= {id(part): part for model in models for part in (model.modules() if isinstance(model, BasePolicy) else [model])}
     for wrapper in wrappers:
         vars(memo[id(wrapper)]).update(copy.deepcopy(vars(wrapper), memo))
     return copy.deepcopy(env, memo)

@@ -36,7 +36,7 @@ def stored(folder, run, *, is_former):
 
 def test_half_of_the_markets_and_the_quote_search_have_a_nodes_limits_but_the_card_has_none():
     run = run_of("env=tiny", "agents.networks=8")
-    free, limited = run.training_batch(0, 1).batches
+    free, limited = recipe_of(run).batch(0, 1).batches
     [search] = recipe_of(run).quote_simulations(run.quote_search)
     assert (free.networks, free.scenario.limits.target_attainment) == (limited.networks, None)
     assert limited.scenario.limits == search.env.limits and search.env.limits.as_trained
@@ -44,10 +44,15 @@ def test_half_of_the_markets_and_the_quote_search_have_a_nodes_limits_but_the_ca
     assert not was_trained_under_limits({"config": asdict(run)})
 
 
+def test_a_learner_of_ones_own_gets_the_whole_batch_of_0_16_0():
+    batch = run_of("env=tiny", "agents.networks=8").training_batch(0, 1)
+    assert (batch.networks, batch.scenario.limits.target_attainment) == (8, None)
+
+
 @pytest.mark.parametrize(("networks", "copies", "sizes"), [(4, None, [2, 2]), (3, None, [3]), (4, 4, [4])])
 def test_the_number_of_networks_that_a_user_sets_holds(networks, copies, sizes):
     run = run_of("env=tiny", f"agents.networks={networks}", f"agents.copies={copies or 'null'}")
-    assert [market.networks for market in markets_of(run.training_batch(0, 1))] == sizes
+    assert [market.networks for market in markets_of(recipe_of(run).batch(0, 1))] == sizes
 
 
 @pytest.mark.parametrize(

@@ -119,6 +119,13 @@ def test_past_selves_are_taken_when_due_kept_frozen_and_replaced_when_the_pool_i
     assert sum(torch.equal(snapshot.heads.weight, made.actor.heads.weight) for snapshot in made.snapshots) == 1
 
 
+def test_a_network_that_keeps_a_result_has_past_selves() -> None:
+    seating, _ = league(snapshot_every=1)
+    seating.actor.kept = seating.actor(torch.ones(1, OBSERVATION_SIZE))
+    seating.remember(1)
+    assert torch.equal(seating.snapshots[-1].kept, seating.actor.kept)
+
+
 def test_past_selves_go_on_in_a_resumed_run(tmp_path: Path) -> None:
     train(tmp_path, "league", steps=2 * ROWS)
     stored = read_checkpoint(tmp_path)

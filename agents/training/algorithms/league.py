@@ -4,7 +4,6 @@ Which network has opponents, of which kind, and which providers they steer is dr
 opponents of a network are of one kind. The learner masks their transitions out of the loss.
 """
 
-import copy
 from typing import Any
 
 import numpy as np
@@ -12,6 +11,7 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
+from wwwserve.agents.policies.actors import copy_network
 from wwwserve.agents.policies.interface import Actions
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.settings import LeagueSettings
@@ -59,7 +59,7 @@ class League(Seating):
     def _add(self) -> None:
         if self.settings.snapshots == 0:
             return
-        snapshot = copy.deepcopy(self.actor)
+        snapshot = copy_network(self.actor)
         if len(self.snapshots) < self.settings.snapshots:
             self.snapshots.append(snapshot)
         else:
@@ -105,6 +105,6 @@ class League(Seating):
     def load_state_dict(self, state_dict: dict[str, Any]) -> None:
         """Restore the past selves of a checkpoint."""
         self._taken = state_dict["taken"]
-        self.snapshots = [copy.deepcopy(self.actor) for _ in state_dict["snapshots"]]
+        self.snapshots = [copy_network(self.actor) for _ in state_dict["snapshots"]]
         for snapshot, weights in zip(self.snapshots, state_dict["snapshots"], strict=True):
             snapshot.load_state_dict(weights)

@@ -10,7 +10,7 @@ from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import AS_TRAINED_METRICS, BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.training.config.derived_defaults import defaults_in, derive
 from wwwserve.agents.training.config.run_settings import RunSettings
-from wwwserve.agents.training.config.settings import Exported, Learner, MappoLearner, ReserveLearner
+from wwwserve.agents.training.config.settings import Exported, Learner, MappoLearner, ReserveLearner, SB3Learner
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
 from wwwserve.agents.training.stored.readings import restore_readers
 from wwwserve.agents.training.stored.resume import resume_path, run_folder_of, with_stored_settings
@@ -158,7 +158,9 @@ class RunConfig(RunSettings):
         return recipe_of(self).baselines()
 
     def training_batch(self, seed: int, threads: int) -> "TrainingBatch":
-        """Make the networks in which the learner learns."""
+        """Make the networks for a learner of one's own. They are not split by `agents.node_limits=half`, and seat no opponents."""
+        if isinstance(self.agents, SB3Learner) and self.agents.node_limits == "half":
+            return replace(self, agents=replace(self.agents, node_limits="never")).training_batch(seed, threads)
         return self._policy_recipe.batch(seed, threads)
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
