@@ -62,7 +62,7 @@ class Wire:
 
     def say(self, *pieces: bytes) -> None:
         for piece in pieces:
-            with contextlib.suppress(RuntimeError):  # uvloop's word for a connection that the other side has closed
+            if not self.writer.is_closing():  # otherwise uvloop raises, and asyncio warns
                 self.writer.write(piece)
 
     async def head(self) -> tuple[int, dict[str, str]]:
