@@ -83,7 +83,7 @@ def checkout(tmp_path_factory):
     subprocess.run(["git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, history], check=True)
     (history / ".git").rename(folder / ".git")
     fleet = (folder / "benchmarks/fleets/scenarios/01-code-2-container.yaml").read_text()
-    (folder / "short.yaml").write_text(re.sub(r"(horizon_s|arrivals_until_s): .*", r"\1: 300", fleet))
+    (folder / "short.yaml").write_text(fleet.replace("7200", "300"))
     tutorial = (folder / "docs/tutorials/population.md").read_text("utf-8")
     for name, text in re.findall(r"cat > (\S+) <<'END'\n(.*?)END", tutorial, re.DOTALL):
         (folder / name).write_text(text)
