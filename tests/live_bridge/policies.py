@@ -2,15 +2,19 @@
 
 import os
 import pickle
+import time
+import timeit
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import onnx
+import onnxruntime
 import yaml
 from onnx import TensorProto, helper, numpy_helper
 from stand_ins import card_of, linear_onnx
 
+from live_bridge.scheduler.policy_runner import PATIENCE_S
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_SIZE
@@ -18,8 +22,6 @@ from wwwserve.market.observation import OBSERVATION_SIZE
 WELL, NOT_FINITE, SHORT, STALLED, FAILING = 0.0, 0.25, 0.42, 0.65, 0.85
 """Share of KV blocks in use at which the moody policy is so."""
 ZONES = {NOT_FINITE: (0.2, 0.3), SHORT: (0.4, 0.45), STALLED: (0.6, 0.7), FAILING: (0.8, 0.9)}
-STALL_SIZE = 3600
-"""Rows of the matrices that are multiplied to waste more than PATIENCE_S of `policy_runner`."""
 
 
 def folder_of(index: Path, content: bytes | None = None, **card: Any) -> Path:
@@ -53,7 +55,17 @@ def sick() -> bytes:
 
 
 def moody() -> bytes:
-    """A policy that is well unless the KV usage, its first entry, lies in one of ZONES."""
+    """A policy that is well unless the KV usage, its first entry, lies in one of ZONES. A stall takes 3 * PATIENCE_S."""
+    rows, options = 1000, onnxruntime.SessionOptions()
+    options.intra_op_num_threads = 1
+    trial = onnxruntime.InferenceSession(_moody(rows), options)
+    stalling = {"observation": np.full((1, OBSERVATION_SIZE), STALLED, np.float32)}
+    cpu_s = min(timeit.repeat(lambda: trial.run(None, stalling), timer=time.thread_time, number=1))
+    return _moody(round(rows * (3 * PATIENCE_S / cpu_s) ** (1 / 3)))
+
+
+def _moody(stall_rows: int) -> bytes:
+    """The moody policy, which stalls by multiplying two square matrices of this size."""
     nodes = [
         helper.make_node("Gemm", ["observation", "weight", "bias"], ["well"]),
         helper.make_node("Gather", ["observation", "first"], ["column"], axis=1),
@@ -69,7 +81,7 @@ def moody() -> bytes:
             helper.make_node("And", [f"above{k}", f"below{k}"], [f"in{k}"]),
         ]
         out = "logits" if k == len(ZONES) - 1 else f"step{k}"
-        branches = _branch(_fault(mood, last, k), f"bad{k}"), _branch([("Identity", [last], {})], f"good{k}")
+        branches = _branch(_fault(mood, last, stall_rows), f"bad{k}"), _branch([("Identity", [last], {})], f"good{k}")
         nodes.append(helper.make_node("If", [f"in{k}"], [out], then_branch=branches[0], else_branch=branches[1]))
         last = out
     bias = np.zeros(MASK_SIZE)
@@ -82,14 +94,14 @@ def moody() -> bytes:
     return _model(nodes, given)
 
 
-def _fault(mood: float, last: str, k: int) -> list[tuple[str, list[Any], dict[str, Any]]]:
+def _fault(mood: float, last: str, stall_rows: int) -> list[tuple[str, list[Any], dict[str, Any]]]:
     """Steps of a branch: operation, inputs (arrays are constants, `None` the step before), attributes."""
     if mood == NOT_FINITE:
         return [("Mul", [last, np.array(np.nan, np.float32)], {})]
     if mood == SHORT:
         return [("Slice", [last, np.array([0]), np.array([10]), np.array([1])], {})]
     if mood == STALLED:
-        grown = np.array([STALL_SIZE, STALL_SIZE])
+        grown = np.array([stall_rows, stall_rows])
         return [
             ("Expand", ["usage", grown], {}),
             ("MatMul", [None, None], {}),
