@@ -3,7 +3,7 @@
 The vector's length does not depend on the number of providers. Every entry lies in [0, 1]. Quantities without an upper end are
 squashed by x / (half + x) around a stated half-way point. Version 2 is OBSERVATION_TABLE; version 3 appends
 CAPACITY_TABLE, to which version 4 appends FLEET_TABLE and version 5 PRICE_TABLE, so that older policies read the beginning.
-docs/architecture.md says how to add an entry.
+CONTRIBUTING.md says how to add an entry.
 """
 
 from collections import namedtuple
