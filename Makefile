@@ -145,7 +145,7 @@ clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in
 coding-agents: .venv-coding-agents/.installed ## Codex and Claude Code for tests, by npm
 
 compile: $(VENV)/.dev ## compile the market's rules now, which takes about a minute
-	RULES=compiled $(RUN) -c "from wwwserve.market_v2 import parallel_env; e = parallel_env(market='elastic'); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
+	RULES=compiled $(RUN) -c "from wwwserve.market_v4 import parallel_env; e = parallel_env(market='elastic'); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
 
 lint: $(VENV)/.dev ## ruff, on what git tracks
 	$(TRACKED) '*.py' '*.md' pyproject.toml | xargs $(RUN) -m ruff check --force-exclude
