@@ -6,8 +6,7 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
-from live_bridge.config import DNS_PREFIX, NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings
+from live_bridge.config import DESCRIPTION_FILE, DNS_PREFIX, NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from wwwserve.conf import flatten

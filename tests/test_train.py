@@ -22,10 +22,10 @@ from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import cli
 from wwwserve.agents.training import run as program
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
-from wwwserve.agents.training.config.run_config import ELASTIC_BASELINES
 from wwwserve.agents.training.reporting.tracking import NoTracker
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.compose import configure, configure_each
+from wwwserve.games import ELASTIC
 
 pytestmark = pytest.mark.e2e
 
@@ -43,7 +43,10 @@ SMALL = [
 """A minute of the default market: enough for every part to run."""
 TINY = ["agents.networks=2", "agents.rollout=4", "agents.minibatch=32", "agents.steps=256", "agents.checkpoint_every=128"]
 """Two iterations of 128 agent-steps."""
-BASELINES = {"quotes": set(KINDS) - {"cache_aware", "sticky"}, "elastic": {*ELASTIC_KINDS, *ELASTIC_BASELINES}}
+BASELINES = {
+    "quotes": set(KINDS) - {"cache_aware", "sticky"},
+    "elastic": {*ELASTIC_KINDS, *ELASTIC.other_baselines} - {"cache_aware"},
+}
 """Of a scenario without conversations."""
 
 

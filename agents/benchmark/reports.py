@@ -17,8 +17,7 @@ from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE, quote_note
 from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, margin_of_error, mean, on_scale
-from wwwserve.agents.policies.registry import TUNED_OPEN_RULES
-from wwwserve.games import OPEN
+from wwwserve.games import OPEN, TUNED_OPEN_RULES
 
 Results = Mapping[str, TaskResult]
 COLOURS = (RED, BLUE, GREEN, ORANGE, PURPLE)

@@ -23,7 +23,7 @@ from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.demand.count_table import DAY_S
+from wwwserve.envs.demand.count_bins import DAY_S
 from wwwserve.envs.sim import tables
 from wwwserve.market.action import head_sizes
 from wwwserve.market.market_config import Range

@@ -16,8 +16,7 @@ import yaml
 from wwwserve.conf import ConfigError
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.validation import warn_once
-from wwwserve.games import DISPATCH, ELASTIC, FLEET, GAMES, OPEN
-from wwwserve.games import TUNED_OPEN_RULES as TUNED_OPEN_RULES  # noqa: PLC0414 - programs import it from here
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, GAMES, OPEN, TUNED_OPEN_RULES
 from wwwserve.market.action import (
     ACCEPT_LEVELS,
     ACTION_VERSION,

@@ -13,9 +13,10 @@ from wwwserve.agents.benchmark.entries import load_population
 from wwwserve.agents.evaluation.episodes import play_lineup
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
-from wwwserve.agents.policies.registry import OPEN_KINDS, TUNED_OPEN_RULES
+from wwwserve.agents.policies.registry import OPEN_KINDS
 from wwwserve.conf import YAML
 from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.games import TUNED_OPEN_RULES
 from wwwserve.market.action import LEVELS
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START

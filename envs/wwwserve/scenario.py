@@ -12,7 +12,7 @@ from wwwserve.conf.roofline import advice_for_unknown
 from wwwserve.conf.validation import MAPPING, TEXT, TEXT_OR_MAPPING, warn_once
 from wwwserve.envs.demand import lengths, traces
 from wwwserve.envs.demand.recorded import RecordedDemand, factors
-from wwwserve.envs.sim.constants import OF_CAPACITY, OF_GOODPUT, SEGMENTS, UNITS  # noqa: F401 - released from here
+from wwwserve.envs.sim.constants import SEGMENTS, UNITS
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM

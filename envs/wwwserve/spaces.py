@@ -12,7 +12,6 @@ from wwwserve.market.action import ACTION_NVEC, LEVELS, by_head, head_sizes, mas
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 
 HEADS = len(ACTION_NVEC)
-FLAT_SIZE = LEVELS**HEADS
 ActionSpace = TypeVar("ActionSpace", bound=Space[Any])
 
 
@@ -24,9 +23,6 @@ def _sizes(heads: int, last: int) -> tuple[int, ...]:
 def flat_levels(heads: int, last: int = LEVELS) -> NDArray[np.int64]:
     """The levels that each flat action stands for, (actions, heads); the last head has `last` levels."""
     return np.array(list(np.ndindex(_sizes(heads, last))), np.int64)
-
-
-FLAT_LEVELS = flat_levels(HEADS)
 
 
 def observation_box(size: int = OBSERVATION_SIZE) -> Box:

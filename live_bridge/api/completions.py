@@ -7,8 +7,7 @@ import time
 
 from live_bridge.api.auth import ApiKey, retry_after
 from live_bridge.api.client_writer import ClientWriter
-from live_bridge.api.errors import AGAIN, ErrorResponses, refuse
-from live_bridge.api.errors import OVERLOADED as OVERLOADED  # noqa: PLC0414 - programs import these from here
+from live_bridge.api.errors import AGAIN, OVERLOADED, ErrorResponses, refuse
 from live_bridge.api.market_loop import Market, MarketLoop
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.api.sizing import RequestSizer
@@ -29,9 +28,6 @@ from live_bridge.execution.request import (
     ask_usage,
     parse_request,
 )
-from live_bridge.execution.retry import RETRY_SAVED as RETRY_SAVED  # noqa: PLC0414
-from live_bridge.execution.retry import RETRY_SHARE as RETRY_SHARE  # noqa: PLC0414
-from live_bridge.execution.retry import RetryBudget as RetryBudget  # noqa: PLC0414
 from live_bridge.execution.retry import best_error
 from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter

@@ -95,7 +95,7 @@ def _user_modules() -> dict[str, ModuleType]:
 
 
 def _file_of(module: ModuleType) -> str:
-    """Return an empty string for a built-in module, and for one of ours under a former name."""
+    """Return an empty string for a built-in module, and for one of ours."""
     spec = getattr(module, "__spec__", None)
     return str(spec.origin) if spec and spec.has_location and _package_of(spec.name) not in _OWN_PACKAGES else ""
 

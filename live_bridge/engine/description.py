@@ -7,11 +7,10 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import OF_ALL_ENGINES, NodeSettings, defaults, engine_profile
+from live_bridge.config import DESCRIPTION_FILE, OF_ALL_ENGINES, NodeSettings, defaults, engine_profile
 from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
 from live_bridge.private_files import write_private
-from live_bridge.stored_settings import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
 from wwwserve.agents.policies.registry import names_path
 from wwwserve.conf import YAML
 from wwwserve.conf.roofline import absolute, is_description

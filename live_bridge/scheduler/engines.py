@@ -21,6 +21,7 @@ from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import NONE, REQUEST_STATE, RNG_STREAMS
+from wwwserve.market.quote_weights import WEIGHT_NAMES
 from wwwserve.market.tables import World
 from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED
 
@@ -346,7 +347,7 @@ class OwnEngines:
         quoter = self.all[0].world.quoter[SELF]
         former = quoter.weights, quoter.is_learned
         if self.uses_formula:
-            quoter.weights = [0.0] * len(quotes.WEIGHT_NAMES)
+            quoter.weights = [0.0] * len(WEIGHT_NAMES)
             quoter.is_learned = 0
         try:
             yield

@@ -38,7 +38,7 @@ from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_no
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.limits import make_or_buy_report
 from live_bridge.engine.log_files import last_lines
-from live_bridge.engine.monitor import EngineMonitor, engine_key
+from live_bridge.engine.monitor import EngineMonitor, engine_key, monitor_of
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.process import check_paced
 from live_bridge.engine.replicas.discovery import Discovery, ReplicaMonitor
@@ -319,7 +319,7 @@ class Doctor:
         monitors, state_file = [], StateFile(Path(self._settings.data_dir))
         for entry in self._settings.per_entry():
             settings = entry.replica(1) if entry.engine.is_replica_set else entry
-            monitor = factory.monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
+            monitor = monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
             monitor.settings, monitor.models = settings, state_file.entry(settings.engine).get("models", {})
             if settings.engine.kind != "fake":
                 await monitor.read_models()
@@ -340,7 +340,7 @@ class Doctor:
                 )
 
     async def _engine_at(self, settings: NodeSettings) -> str:
-        monitor = factory.monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
+        monitor = monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
         await monitor.poll()
         if not monitor.alive:
             is_asleep = await monitor.is_sleeping()

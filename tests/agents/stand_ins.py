@@ -11,7 +11,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from wwwserve.agents.policies.registry import ACTION_LEVELS, THIS_POLICY, folder_of, read_card
 from wwwserve.market.action import ACTION_VERSION, MASK_SIZE
-from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
+from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
 
 
 def linear_onnx(weight: np.ndarray, bias: np.ndarray, *, rows: str | int = "n", output: str = "logits") -> bytes:
@@ -36,7 +36,7 @@ def card_of(content: bytes) -> dict[str, Any]:
         "policy_sha256": hashlib.sha256(content).hexdigest(),
         "scores": {},
         "training": {"agent_steps": 1000},
-        "observation": {"version": OBSERVATION_VERSION, "names": list(OBSERVATION_NAMES)},
+        "observation": {"version": 2, "names": list(OBSERVATION_NAMES)},
         "action": {"version": ACTION_VERSION, "levels": {head: list(levels) for head, levels in ACTION_LEVELS.items()}},
     }
 

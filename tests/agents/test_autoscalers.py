@@ -16,11 +16,12 @@ from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.results import ResultsTable
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.registry import TUNED_OPEN_RULES, PolicyError, folder_of
+from wwwserve.agents.policies.registry import PolicyError, folder_of
 from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.agents.training.algorithms.warm_start import put_start
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation, terms
+from wwwserve.games import TUNED_OPEN_RULES
 from wwwserve.market.market_config import put
 from wwwserve.market.observation import OBSERVATION_SIZE, SIZE_BY_VERSION
 from wwwserve.market.power import START

@@ -21,10 +21,10 @@ from wwwserve.agents.policies.registry import (
     OPEN_KINDS,
     POLICY_FILE,
     STRANGER_NAMES,
-    TUNED_OPEN_RULES,
     PolicyError,
 )
 from wwwserve.agents.policies.rules import RULES
+from wwwserve.games import TUNED_OPEN_RULES
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, NOOP
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
 

@@ -31,8 +31,7 @@ from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 from wwwserve.market.quote_function import QuoteFunction
-from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
-from wwwserve.market.quotes import WEIGHT_NAMES
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
 
 
 def test_the_search_repairs_a_quote_function_that_keeps_too_much():

@@ -23,7 +23,6 @@ from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest, validate
 from wwwserve.conf.command_line import market_of
-from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import find_file, locate, parse_yaml, scenario_for
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders

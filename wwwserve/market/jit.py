@@ -13,7 +13,6 @@ from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 import numpy as np
 
 from wwwserve import rule_cache
-from wwwserve.rule_cache import is_cached as is_cached  # noqa: PLC0414 - programs import it from here
 
 MODES = ("compiled", "python")
 MODE = os.environ.get("RULES")

@@ -44,8 +44,6 @@ from wwwserve.market.provider import (
     up_to,
 )
 
-OBSERVATION_VERSION = 2
-
 
 class Feature(NamedTuple):
     """One entry of the observation."""

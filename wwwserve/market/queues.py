@@ -6,12 +6,10 @@ A world `w` holds tables of records. Providers, requests, duels and peer rows ar
 
 from typing import Annotated, Any
 
-import numpy as np
-
 from wwwserve.market import linked_list
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import EngineRequest
-from wwwserve.market.jit import INT8, INT32, Int8, Int32, dtype_of, hot, jit, record_dtype
+from wwwserve.market.jit import Int8, Int32, dtype_of, hot, jit
 from wwwserve.market.market_config import MAX_QUOTES
 from wwwserve.market.rng import uniform
 
@@ -42,15 +40,6 @@ ASK_QUOTES, QUOTES = 9, 10
 """To the bidders of a request: what would it cost? To its origin: all have answered, or quote_timeout_s is over."""
 WAKE = 11
 """To oneself: an observed engine can take the next request after the seconds in the content."""
-
-
-def extend_dtype(dtype: np.dtype, **more: Any) -> np.dtype:
-    """Make a record type that begins with the fields of another."""
-    fields: dict[str, Any] = {}
-    for name, (kind, *_) in (dtype.fields or {}).items():
-        scalar = {"int64": int, "int32": INT32, "int8": INT8, "float64": float}[kind.base.name]
-        fields[name] = (scalar, kind.shape[0]) if kind.shape else scalar
-    return record_dtype(**fields, **more)
 
 
 class Limits:

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import orjson
 
-from live_bridge.engine.description import DESCRIPTION_FILE
+from live_bridge.config import DESCRIPTION_FILE
 from live_bridge.scheduler import replay
 from live_bridge.scheduler.events import EVENTS
 from live_bridge.scheduler.state_machine import SchedulerConfig

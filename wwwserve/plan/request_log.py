@@ -20,9 +20,9 @@ from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions, traces
 from wwwserve.envs.demand.trace_formats import Rule
-from wwwserve.envs.demand.trace_requests import RequestRows
+from wwwserve.envs.demand.trace_requests import RequestRows, Row
 from wwwserve.envs.demand.trace_usage import CACHE_READ, letters
-from wwwserve.envs.demand.traces import Row, TraceFormat
+from wwwserve.envs.demand.traces import TraceFormat
 from wwwserve.plan import log_numbers
 from wwwserve.plan.history import MAX_TOKENS, MINUTE_S, REQUEST, History, Requests, choose_model, in_order
 

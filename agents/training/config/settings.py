@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
 
-from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS, TUNED_OPEN_RULES
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS
 from wwwserve.conf.count_format import CountFormat
 from wwwserve.conf.stored_run import StoredRun
+from wwwserve.games import TUNED_OPEN_RULES
 from wwwserve.market.action import LEVELS
 from wwwserve.market.autoscaler.learned import INPUT_NAMES
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES

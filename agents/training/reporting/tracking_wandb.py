@@ -15,7 +15,6 @@ from wwwserve.agents.training.config.settings import Wandb
 from wwwserve.agents.training.reporting.tracker import Row, Run
 from wwwserve.agents.training.stored.resume import AUTO
 from wwwserve.wandb_mode import RunEnvironment, finish_run, resolved, start_run, sync_hint, valid_tags
-from wwwserve.wandb_mode import choose_mode as choose_mode  # noqa: PLC0414 - programs import it from here
 
 STEP = "global_step"
 """The x axis of every chart: agent-steps."""

@@ -7,7 +7,7 @@ import numpy as np
 
 from wwwserve.envs.demand import trace_dates, traces
 from wwwserve.envs.demand.count_layout import TIME_NAME, Sheet
-from wwwserve.envs.demand.traces import Row
+from wwwserve.envs.demand.trace_requests import Row
 
 DAY_S = 86_400
 HOUR_S = 3600

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 
 from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs.demand import traces
-from wwwserve.envs.demand.traces import Row, plain_name
+from wwwserve.envs.demand.trace_requests import Row
+from wwwserve.envs.demand.traces import plain_name
 
 MAX_BYTES = 128_000_000
 MAX_LINES = 3_000_000

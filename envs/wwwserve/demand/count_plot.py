@@ -6,7 +6,8 @@ from pathlib import Path
 import numpy as np
 
 from wwwserve.envs.demand import recorded
-from wwwserve.envs.demand.count_table import DAY_S, KEY
+from wwwserve.envs.demand.count_bins import DAY_S
+from wwwserve.envs.demand.count_table import KEY
 from wwwserve.plotting import optional_figure
 
 _MAX_POINTS = 1500

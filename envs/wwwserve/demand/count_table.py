@@ -12,7 +12,6 @@ import numpy as np
 from wwwserve.conf import suggest
 from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs.demand import count_kinds, traces
-from wwwserve.envs.demand.count_bins import DAY_S as DAY_S  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.demand.count_bins import HOUR_S, assign_bins
 from wwwserve.envs.demand.count_kinds import UNITS_S
 from wwwserve.envs.demand.count_layout import MAX_CELLS, MISSING, SMALLER, TOTAL, Sheet, read_sheet

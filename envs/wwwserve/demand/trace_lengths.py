@@ -17,9 +17,9 @@ import numpy as np
 
 from wwwserve.envs.demand import load_generators, trace_json, trace_sessions, traces
 from wwwserve.envs.demand.trace_formats import TraceFormatName
-from wwwserve.envs.demand.trace_requests import RELEVANT, RequestRows
+from wwwserve.envs.demand.trace_requests import RELEVANT, RequestRows, Row
 from wwwserve.envs.demand.trace_usage import columns_like
-from wwwserve.envs.demand.traces import Row, TraceFormat
+from wwwserve.envs.demand.traces import TraceFormat
 
 _TAIL = (0.92, 0.93, 0.94, 0.945, 0.95, 0.955, 0.96, 0.97, 0.98, 0.99, 0.995, 0.999, 0.9999, 1.0)
 SHARES = sorted([*(step / 40 for step in range(37)), 0.001, 0.01, 0.49, 0.495, 0.505, 0.51, *_TAIL])

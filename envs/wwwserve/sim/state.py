@@ -376,14 +376,11 @@ class SimTables(Tables, Protocol):
     reward_terms: Sequence[RewardTerms]
     step_trade: Sequence[StepTrade]
     chooser: Sequence[Chooser]
-    wake: MutableSequence[float]
+    wake: MutableSequence[float]  # the time of each provider's next event
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
     dollars: MutableSequence[float]
 
-
-STATIC = ("setting", "terms", "spec", "choice", "profiles", "rent", "wave", "kind", "trace", "length", "delay")
-"""Tables that an episode does not change: see tables.static_tables. `wake` is the time of each provider's next event."""
 
 STATE = {
     "net": NETWORK_SIM,

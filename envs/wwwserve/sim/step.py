@@ -4,7 +4,6 @@ from typing import Any
 
 from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import estimator, events, front_door
-from wwwserve.envs.sim.events import CARELESS_LEVELS as CARELESS_LEVELS  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.fleet_step import step_fleet
 from wwwserve.envs.sim.front_door import fleet_of
@@ -14,8 +13,6 @@ from wwwserve.envs.sim.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.sim.transport import run_engine
 from wwwserve.market import protocol
 from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE, has_price_head
-from wwwserve.market.action import first_illegal_action as first_illegal_action  # noqa: PLC0414 - programs import it from here
-from wwwserve.market.action import replace_masked as replace_masked  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.autoscaler import decide, handover
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import NONE

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from wwwserve.envs.spaces import FLAT_LEVELS, FLAT_SIZE, Levels, flat_masks, noop_where_masked
+from wwwserve.envs.spaces import Levels, flat_levels, flat_masks, noop_where_masked
 
 
 def some_masks(count: int) -> np.ndarray:
@@ -12,7 +12,7 @@ def some_masks(count: int) -> np.ndarray:
 
 
 def test_a_flat_action_is_25_accept_5_forward_commit() -> None:
-    assert (np.arange(FLAT_SIZE) == FLAT_LEVELS @ [25, 5, 1]).all() and FLAT_LEVELS.max() == 4
+    assert (np.arange(125) == flat_levels(3) @ [25, 5, 1]).all() and flat_levels(3).max() == 4
 
 
 def test_a_flat_mask_allows_what_all_three_heads_allow() -> None:
@@ -20,7 +20,7 @@ def test_a_flat_mask_allows_what_all_three_heads_allow() -> None:
     flat = flat_masks(masks)
     assert flat.shape == (20, 125) and flat.dtype == np.int8
     for row, mask in zip(flat, masks, strict=True):
-        for action, (accept, forward, commit) in enumerate(FLAT_LEVELS):
+        for action, (accept, forward, commit) in enumerate(flat_levels(3)):
             assert row[action] == mask[accept] * mask[5 + forward] * mask[10 + commit]
 
 

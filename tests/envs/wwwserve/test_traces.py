@@ -18,6 +18,10 @@ from wwwserve.envs.demand.traces import TraceFormat
 HEAD = "arrival_s,prompt_tokens,output_tokens\n"
 
 
+def deal(path, count):
+    return traces.played_rows(str(path), count, np.inf)
+
+
 def write(folder: Path, text: str) -> Path:
     file = folder / "trace.csv"
     file.write_text(text, encoding="utf-8")
@@ -235,7 +239,7 @@ def test_whole_seconds_of_burstgpt_are_seconds(tmp_path: Path) -> None:
 
 
 def test_a_column_that_has_another_name_in_capitals_stays_out_where_all_have_their_own(tmp_path: Path) -> None:
-    assert traces.deal(write(tmp_path, "timestamp,Provider," + HEAD + "9,OpenAI,1,2,3\n"), 1)[0].tolist() == [[1.0, 2.0, 3.0]]
+    assert deal(write(tmp_path, "timestamp,Provider," + HEAD + "9,OpenAI,1,2,3\n"), 1)[0].tolist() == [[1.0, 2.0, 3.0]]
 
 
 def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
@@ -323,9 +327,9 @@ OWNED = "provider,arrival_s,prompt_tokens,output_tokens\n1,0,1,1\n0,1,2,2\n1,2,3
 
 
 def test_a_trace_is_dealt_out_by_its_column_or_in_turn(tmp_path: Path) -> None:
-    first, second = traces.deal(write(tmp_path, OWNED), 2)
+    first, second = deal(write(tmp_path, OWNED), 2)
     assert first.tolist() == [[1.0, 2.0, 2.0]] and second.tolist() == [[0.0, 1.0, 1.0], [2.0, 3.0, 3.0]]
-    first, second = traces.deal(write(tmp_path, HEAD + "0,1,1\n1,2,2\n2,3,3\n"), 2)
+    first, second = deal(write(tmp_path, HEAD + "0,1,1\n1,2,2\n2,3,3\n"), 2)
     assert first[:, 0].tolist() == [0.0, 2.0] and second[:, 0].tolist() == [1.0]
 
 
@@ -333,7 +337,7 @@ def test_a_trace_is_dealt_out_by_its_column_or_in_turn(tmp_path: Path) -> None:
 def test_a_trace_of_other_providers_is_refused(tmp_path: Path, count: int) -> None:
     words = rf"trace.csv: column provider must have {count} different values, .* got \[0, 1\]; set the group's count to 2"
     with pytest.raises(ValueError, match=words):
-        traces.deal(write(tmp_path, OWNED), count)
+        deal(write(tmp_path, OWNED), count)
 
 
 @pytest.mark.parametrize(
@@ -380,7 +384,7 @@ def test_a_doubtful_reading_warns(tmp_path: Path, caplog: pytest.LogCaptureFixtu
 
 def test_a_bad_owner_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match=r"row 2: provider must be a number >= 0, got '-1'"):
-        traces.deal(write(tmp_path, OWNED.replace("\n1,", "\n-1,")), 2)
+        deal(write(tmp_path, OWNED.replace("\n1,", "\n-1,")), 2)
 
 
 @pytest.mark.parametrize("name", traces.names())
@@ -395,14 +399,14 @@ def test_a_shipped_trace_says_source_and_licence_and_gives_each_provider_work(na
     text = (Path(traces.__file__).parent / "data" / "traces" / f"{name}.csv").read_text(encoding="utf-8")
     head = [line.split()[1] for line in text.splitlines() if line.startswith("# ") and not line.startswith("#  ")]
     assert head[1:] == ["source", "licence", "changed"]
-    dealt = traces.deal(name, 8)
+    dealt = deal(name, 8)
     assert min(len(rows) for rows in dealt) > 100 and len(text) < 200_000
     assert max(rows[:, 1:].max() for rows in dealt) < 100_000
 
 
 def test_pooling_the_shipped_customers_halves_the_peak_over_the_mean() -> None:
     edges = np.arange(0.0, 1800.1, 12.5)
-    loads = [np.histogram(rows[:, 0], edges, weights=rows[:, 2])[0] for rows in traces.deal("servegen-reasoning", 8)]
+    loads = [np.histogram(rows[:, 0], edges, weights=rows[:, 2])[0] for rows in deal("servegen-reasoning", 8)]
     peak = [float(np.quantile(load, 0.99) / load.mean()) for load in [*loads, sum(loads)]]
     assert np.mean(peak[:-1]) > 5.0 and peak[-1] < 4.0
     assert np.abs(np.corrcoef(loads)[np.triu_indices(8, 1)]).mean() < 0.2

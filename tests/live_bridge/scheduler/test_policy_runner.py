@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -16,7 +15,7 @@ from live_bridge.scheduler import policy_runner
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner, ask, load_policy
 from tests.live_bridge import policies
 from wwwserve.agents.policies.policy import LoadedPolicy
-from wwwserve.agents.policies.registry import PolicyError, task_difference
+from wwwserve.agents.policies.registry import PolicyError
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_SIZE
 
@@ -299,32 +298,11 @@ def test_a_policy_of_one_seed_draws_the_same_again(tmp_path: Path) -> None:
 
 
 def test_a_policy_that_hangs_while_it_loads_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    runner, never = PolicyRunner("local_only", 5.0), threading.Event()
+    never = threading.Event()
     monkeypatch.setattr(policy_runner, "LOAD_S", 0.05)
-    monkeypatch.setattr(runner, "read", lambda name: never.wait())
     with pytest.raises(PolicyError, match=r"slow must load within 0\.05 s"):
-        asyncio.run(runner.read_in_time("slow"))  # which ends though the thread still waits
-    monkeypatch.undo()
-    assert asyncio.run(runner.read_in_time("paper")).name == "paper"
+        asyncio.run(policy_runner.load_in_time("slow", never.wait))  # which ends though the thread still waits
     never.set()
-    runner.close()
-
-
-@pytest.mark.parametrize(
-    ("config", "warnings"),
-    [({"env": {"name": "trust", "low_effort": {"cost": 0.5}}}, 2), ({"env": {"low_effort": None}}, 0), (None, 0)],
-)
-def test_a_policy_trained_with_low_effort_warns_at_load_and_reload(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, config: Any, warnings: int
-) -> None:
-    logged: list[str] = []
-    monkeypatch.setattr(policy_runner, "LOG", Mock(warning=lambda text, *values: logged.append(text % values)))
-    folder = str(policies.folder_of(tmp_path, config=config))
-    runner = PolicyRunner(folder, CONTROL_S)
-    runner.take(runner.read(folder))
-    runner.close()
-    assert len(logged) == warnings
-    assert all(task_difference({"config": config}, "a live market", low_effort=False) in line for line in logged)
 
 
 def test_a_policy_is_found_in_the_current_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,9 +12,10 @@ import yaml
 
 from live_bridge import cli
 from live_bridge.config import default_miss_cost
+from live_bridge.deployment.policy_warnings import difference_from_training
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
-from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
+from live_bridge.scheduler.policy_runner import load_policy
 from live_bridge.tools.cluster import cluster_config
 from live_bridge.tools.compare import metric_diff
 from live_bridge.tools.traffic import scenario

@@ -10,8 +10,9 @@ import yaml
 
 from live_bridge import cli
 from live_bridge.api.router import _why_no_replica
+from live_bridge.config import DESCRIPTION_FILE
 from live_bridge.deployment.setup import node_settings
-from live_bridge.engine.description import DESCRIPTION_FILE, describe_engine
+from live_bridge.engine.description import describe_engine
 from live_bridge.http.server import HttpServer
 from live_bridge.tools import doctor
 from live_bridge.tools.cluster.local_cluster import reserve_ports
