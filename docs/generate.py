@@ -94,10 +94,10 @@ def terms_table() -> str:
 
 def games_table() -> str:
     rows = []
-    for game in sorted(GAMES, key=lambda game: game.is_older):
-        title = f"[older](legacy.md#markets): {game.title}" if game.is_older else f"**{game.title}**"
-        names = "`, `".join(game.ids), game.market, game.scenario, game.score, game.policy
-        rows.append((title, *(f"`{name}`" for name in names)))
+    for game in sorted(GAMES, key=lambda game: not game.id):
+        title = f"**{game.title}**" if game.id else f"[older](#older-markets): {game.title}"
+        names = game.id, game.market, game.scenario, game.score, game.policy
+        rows.append((title, *(name and f"`{name}`" for name in names)))
     return table(("game", "environment", "`market=`", "`env=`", "score", "default policy"), rows)
 
 

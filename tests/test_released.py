@@ -878,7 +878,7 @@ def test_the_benchmark_of_competing_providers_keeps_its_entries(release):
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
-    env = pettingzoo.make("parallel", "wwwserve/market-v1")
+    env = pettingzoo.make("parallel", "wwwserve/market-v4", market="quotes", mask="observation")
     # steps, return, attained, missed; None continues with the second episode of seed 1
     for seed, expected in (0, [240, 3131.8, 4491, 863]), (1, [240, 1495.0, 3640, 1399]), (None, [240, 52.3, 4766, 3509]):
         random, totals = np.random.default_rng(0), np.zeros(4)
@@ -890,7 +890,7 @@ def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
 
 
 def test_market_v2_plays_the_episodes_of_0_4_0() -> None:
-    env = pettingzoo.make("parallel", "wwwserve/market-v2")
+    env = pettingzoo.make("parallel", "wwwserve/market-v4", market="elastic")
     # return, attained, missed, dollars, and a weighted sum of all observations; None continues with the second episode of seed 1
     for seed, options, fixed, expected in (
         (0, None, None, [-250.9, 5559, 1947, 7.582, 22614.2]),

@@ -11,11 +11,10 @@ from typing import Any
 @dataclass(frozen=True, kw_only=True)
 class Game:
     title: str
-    ids: tuple[str, ...]  # for PettingZoo, after `wwwserve/`; the last is market-VERSION
-    is_older: bool = False
+    id: str = ""  # for PettingZoo, after `wwwserve/`; an older game has none, and is selected by its market
     market: str  # in conf/market
     scenario: str  # the default one, in conf/env
-    arguments: Mapping[str, Any]  # of the environment, beside `market`
+    arguments: Mapping[str, Any] = field(default_factory=dict)  # of its id, beside `market`
     score: str  # the metric that sweeps optimise
     rules: tuple[str, ...]  # built-in policies that were written for this game
     best_rule: str = ""  # in the default scenario; a run's verdict is against it
@@ -29,7 +28,11 @@ class Game:
 
     @property
     def version(self) -> str:
-        return self.ids[-1].removeprefix("market-")
+        return self.id.rpartition("-")[2]
+
+    @property
+    def env_arguments(self) -> dict[str, Any]:
+        return {"market": self.market, **self.arguments}
 
     @property
     def baselines(self) -> tuple[str, ...]:
@@ -41,10 +44,10 @@ TUNED_OPEN_RULES = ("pricing_autoscaler", "tuned_pricing_rule")
 """The best central rule and the best that a node can run, tuned with their prices for the default scenario."""
 DISPATCH = Game(
     title="dispatch game",
-    ids=("market-v0",),
+    id="market-v0",
     market="wwwserve",
     scenario="wwwserve",
-    arguments={"fixed_tables": True},
+    arguments={"mask": "observation", "fixed_tables": True},
     score="slo_attainment",
     rules=(
         *("local_only", "paper", "paper_central", "central", "omniscient", "round_robin", "least_requests", "power_of_two"),
@@ -64,8 +67,7 @@ DISPATCH = Game(
 QUOTES = replace(
     DISPATCH,
     title="quotes, with free GPUs",
-    ids=("market-v1",),
-    is_older=True,
+    id="",
     market="quotes",
     arguments={},
     policy="ppo_general",
@@ -74,11 +76,8 @@ QUOTES = replace(
 )
 ELASTIC = Game(
     title="fixed prices",
-    ids=("market-v2",),
-    is_older=True,
     market="elastic",
     scenario="waves",
-    arguments={"mask": "info"},
     score="welfare",  # attainment alone would favour never releasing a GPU
     rules=("tuned_autoscaler", "merit_order", "hpa", "knative", "idle_timeout", "always_on"),
     best_rule="tuned_autoscaler",
@@ -94,7 +93,7 @@ ELASTIC = Game(
 )
 FLEET = Game(
     title="fleet",
-    ids=("fleet-v0", "market-v3"),
+    id="fleet-v0",
     market="elastic",
     scenario="fleets",
     arguments={"mask": "info", "front_door": True},
@@ -107,7 +106,7 @@ FLEET = Game(
 )
 OPEN = Game(
     title="open market",
-    ids=("market-v4",),
+    id="market-v4",
     market="open",
     scenario="waves",
     arguments={"mask": "info"},
@@ -129,6 +128,11 @@ OPEN = Game(
     },
 )
 GAMES = (OPEN, FLEET, ELASTIC, QUOTES, DISPATCH)
+
+
+def default_game(*, has_front_door: bool) -> Game:
+    """Return the game of a command or environment whose terms are not given, not stored, and on no policy's card."""
+    return FLEET if has_front_door else OPEN
 
 
 def game_of(terms: Mapping[str, Any]) -> Game:

@@ -1,4 +1,4 @@
-# The leaderboard of market-v2: learners from five seeds each, trained in the default scenario alone
+# The leaderboard at fixed prices: learners from five seeds each, trained in the default scenario alone
 name: elastic
 report: elastic
 seeds: 5

@@ -11,6 +11,7 @@ from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import names_its_file
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
+from wwwserve.games import OPEN
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
 
@@ -82,7 +83,7 @@ def scenario(name: str) -> Scenario:
     return load_checked(Scenario, "env", name)
 
 
-def terms(name: str = "wwwserve") -> MarketConfig:
+def terms(name: str = OPEN.market) -> MarketConfig:
     """Read the terms of a market by their name in conf/market, or from a YAML file."""
     return load_checked(MarketConfig, "market", name)
 

@@ -213,19 +213,22 @@ env = market_v4.parallel_env(
 )
 ```
 
-After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` makes the same environment.
+After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` and `wwwserve.parallel_env()` make the same
+environment.
 
 `scenario`: the providers and their demand, as a name in conf/env, the path of a YAML file, or a `Scenario`. In the open market, the
 default name "wwwserve" selects **`conf/env/waves.yaml`**. Editing `conf/env/wwwserve.yaml` changes only the markets whose engines
 always run, such as the dispatch game
 
-`market`: the rules of trade, as a name in conf/market, the path of a YAML file, or a `MarketConfig`
+`market`: the rules of trade, as a name in conf/market, the path of a YAML file, or a `MarketConfig`. docs/games.md lists
+the markets
 
 `decision_interval_s`: simulated seconds per step. None uses the scenario's value, which is 20 in the default scenario
 
 `actions`: "levels" for one number per head, or "flat" for a single number
 
-`mask`: "info" returns the mask in the infos. "observation" makes each observation a dict of `observation` and `action_mask`
+`mask`: "info" returns the mask in the infos. "observation" makes each observation a dict of `observation` and `action_mask`.
+Without an id, it is the default where engines always run, as in the dispatch game
 
 `invalid_action`: "noop" replaces a masked level, and "raise" raises ValueError
 
@@ -260,7 +263,7 @@ the simulator size these tables by the demand
 
 `wwwserve.play` yields the actions of any policy that `wwwserve evaluate` accepts. If the policy has its own way of routing
 requests, as a load balancer does, `play` applies that too. This loop runs `hpa`, a baseline modelled on Kubernetes' autoscaler,
-and repeats episode 3 of `wwwserve evaluate market=open policies=[hpa] first_seed=4000000`:
+and repeats episode 3 of `wwwserve evaluate policies=[hpa] first_seed=4000000`:
 
 ``` python
 import wwwserve
@@ -283,11 +286,7 @@ an engine, and its action decides only whether that engine runs. docs/policies.m
 An environment id never changes: the same seed and actions give the same rewards in every release.
 
 * v4: the open market, which this page describes (`market="open"`)
-* v3: the earlier name of `wwwserve/fleet-v0`
-* v2: engines can be released, but the price is fixed (`market="elastic"`). See docs/legacy.md
-* v1: quotes route the requests, but engines are free and always run (`market="quotes"`). See docs/legacy.md
-* v0: the dispatch game, which has no quotes (`market="wwwserve"`). See docs/games.md. `wwwserve.parallel_env()` defaults to this
-  version, with a warning
+* v0: the dispatch game, which has no quotes (`market="wwwserve"`). See docs/games.md
 """
 
 import math
@@ -316,7 +315,7 @@ from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
-from wwwserve.games import FLEET, game_of
+from wwwserve.games import FLEET, default_game, game_of
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig, put
 
@@ -348,7 +347,7 @@ class MarketView:
     """
 
     metadata: dict[str, Any] = {  # noqa: RUF012 - PettingZoo declares it as an attribute of the instance
-        "name": "wwwserve_market_v0",
+        "name": "wwwserve_market_v4",
         "render_modes": list(MODES),
         "render_fps": FRAMES_PER_S,
         "is_parallelizable": True,
@@ -361,10 +360,10 @@ class MarketView:
         self,
         scenario: str | Path | Scenario = "wwwserve",
         *,
-        market: str | Path | MarketConfig = "wwwserve",
+        market: str | Path | MarketConfig | None = None,
         decision_interval_s: float | None = None,
         actions: str = "levels",
-        mask: str = "observation",
+        mask: str | None = None,
         invalid_action: str = "noop",
         max_cycles: int | None = None,
         render_mode: str | None = None,
@@ -377,12 +376,17 @@ class MarketView:
         fixed_levels: Mapping[str, int] | None = None,
         entries: Names = None,
     ) -> None:
+        if market is None:
+            written = scenario if isinstance(scenario, Scenario) else config_files.scenario(str(scenario))
+            market = default_game(has_front_door=front_door or written.front_door is not None).market
+        terms = market if isinstance(market, MarketConfig) else config_files.terms(str(market))
+        if mask is None:
+            mask = "info" if terms.elastic else "observation"
         for name, value in (("actions", actions), ("mask", mask), ("invalid_action", invalid_action)):
             if value not in CHOICES[name]:
                 raise ValueError(f"wwwserve/market: {name} must be one of {', '.join(CHOICES[name])}, got {value!r}")
         if max_cycles is not None and max_cycles < 1:
             raise ValueError(f"wwwserve/market: max_cycles must be >= 1 or None, got {max_cycles}")
-        terms = market if isinstance(market, MarketConfig) else config_files.terms(str(market))
         scenario = FLEET.scenario if front_door and scenario == "wwwserve" else scenario
         chosen = (
             scenario if isinstance(scenario, Scenario) else config_files.scenario(scenario_for(str(scenario), terms.elastic == 1))
@@ -403,9 +407,8 @@ class MarketView:
         profiles = config_files.profiles(chosen.profile_names)
         shows_buyers = bool(render_mode and chosen.buyers)
         self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False, record=shows_buyers, compiled=None)
-        if terms.quote_peers > 0:
-            game = FLEET if chosen.front_door else game_of(vars(terms))
-            self.metadata = self.metadata | {"name": f"wwwserve_market_{game.version}"}
+        game = FLEET if chosen.front_door else game_of(vars(terms))
+        self.metadata = self.metadata | {"name": f"wwwserve_{game.id or game.market}".replace("-", "_")}
         self.render_mode = render_mode
         self.max_cycles: float = math.inf if max_cycles is None else max_cycles
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"
@@ -853,26 +856,16 @@ class _OrderEnforcingWrapper(OrderEnforcingWrapper):  # type: ignore[misc]  # li
         return str(self.env)
 
 
-def _with_market(arguments: dict[str, Any]) -> dict[str, Any]:
-    if "market" not in arguments:
-        warnings.warn(
-            "wwwserve: no market is named, so this makes market-v0, while train.py uses market-v4; "
-            "call wwwserve.market_v4.parallel_env(), or pass market='wwwserve' to keep this one",
-            stacklevel=3,
-        )
-    return arguments
-
-
 def parallel_env(scenario: Any = "wwwserve", **arguments: Any) -> MarketParallelEnv:
     """Make the parallel environment; docs/environment.md lists the arguments."""
-    return MarketParallelEnv(scenario, **_with_market(arguments))
+    return MarketParallelEnv(scenario, **arguments)
 
 
 def raw_env(scenario: Any = "wwwserve", **arguments: Any) -> MarketAECEnv:
     """Make the AEC environment without wrappers; docs/environment.md lists the arguments."""
-    return MarketAECEnv(scenario, **_with_market(arguments))
+    return MarketAECEnv(scenario, **arguments)
 
 
 def env(scenario: Any = "wwwserve", **arguments: Any) -> AECEnv[str, Any, Any]:
     """Make the AEC environment with PettingZoo's order check; docs/environment.md lists the arguments."""
-    return _OrderEnforcingWrapper(MarketAECEnv(scenario, **_with_market(arguments)))
+    return _OrderEnforcingWrapper(MarketAECEnv(scenario, **arguments))

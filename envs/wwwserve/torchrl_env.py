@@ -14,7 +14,6 @@ from tensordict import TensorDict, TensorDictBase
 from torchrl.data import Bounded, Categorical, Composite, MultiCategorical, Unbounded
 from torchrl.envs import EnvBase
 
-from wwwserve import MARKETS
 from wwwserve.envs import config_files
 from wwwserve.envs.attributes import Computed, fixed
 from wwwserve.envs.batch import BatchedMarket
@@ -62,7 +61,7 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         device: torch.device | str = "cpu",
         **arguments: Any,
     ) -> None:
-        arguments = MARKETS["v4"] | {"actions": "flat"} | arguments
+        arguments = {"actions": "flat"} | arguments
         view = MarketView(scenario, **arguments)  # reads and checks the arguments
         view.close()
         chosen, terms = view.batch.scenario, view.batch.terms

@@ -58,7 +58,7 @@ def test_a_seed_has_the_same_scores_however_many_are_played_beside_it() -> None:
 
 
 def test_chunks_of_seeds_give_the_results_of_one_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    simulation = Simulation(env=scenario("tiny"), market=terms())
+    simulation = Simulation(env=scenario("tiny"), market=terms("wwwserve"))
     whole = evaluate(partial(simulation.batch, record=True, autoreset=False), [load("specialist")], 5, FIRST_SEED)
     monkeypatch.setattr(episodes, "_CHUNK_PROVIDERS", 2 * simulation.env.population)
     np.testing.assert_equal(asdict(evaluate_in(simulation, [load("specialist")], 5, FIRST_SEED)), asdict(whole))
@@ -144,7 +144,7 @@ def test_actions_that_the_market_refuses_are_told_with_their_policy(actions: np.
         def act(self, observation: np.ndarray, mask: np.ndarray) -> np.ndarray:
             return actions
 
-    batch = Simulation(env=scenario("tiny"), market=terms()).batch(networks=2, record=True, autoreset=False)
+    batch = Simulation(env=scenario("tiny"), market=terms("wwwserve")).batch(networks=2, record=True, autoreset=False)
     with pytest.raises(ConfigError, match=re.escape(said)):
         run_episodes(batch, LoadedPolicy("mine", "policy", "market", Mine("mine")), 0)
 

@@ -73,7 +73,7 @@ def test_a_card_that_boasts_is_caught(boasting: Path) -> None:
 
 def test_the_evaluation_follows_the_overrides_on_the_card(boasting: Path) -> None:
     (entry,) = list_policies.entries(boasting.parent)
-    entry.card["config"].update(env=asdict(scenario("tiny")), market=asdict(terms()))
+    entry.card["config"].update(env=asdict(scenario("tiny")), market=asdict(terms("wwwserve")))
     for workload in entry.card["config"]["env"]["workloads"].values():
         workload["slo_s"] = 0.01
     entry.card["scores"]["tiny"]["slo_attainment"]["tiny"] = [0.0, 0.0, 0.0]

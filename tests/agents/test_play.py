@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 
 import wwwserve
-from wwwserve import market_v1, market_v2
 from wwwserve.agents.evaluation import episodes
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS, trained
 from wwwserve.conf.validation import warn_once
@@ -36,7 +35,7 @@ def played(policy: str | wwwserve.LoadedPolicy, env: Any, episode: int) -> dict[
 @pytest.fixture(scope="module")
 def env() -> Any:
     """One for all tests: no policy may leave anything behind in it."""
-    return market_v2.parallel_env(SCENARIO)
+    return wwwserve.parallel_env(SCENARIO, market="elastic")
 
 
 @pytest.mark.parametrize("name", [*KINDS, *ELASTIC_KINDS, *trained(), "specialist+examples.own_quote:quote"])
@@ -48,7 +47,7 @@ def test_a_policy_has_the_metrics_of_its_evaluation(env: Any, name: str) -> None
 @pytest.mark.parametrize("name", ["ppo_general", "random"])
 def test_an_episode_of_a_later_chunk_has_its_draws_also_with_flat_actions(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(episodes, "_CHUNK_PROVIDERS", 2 * SCENARIO.population)
-    env = market_v1.parallel_env(SCENARIO, actions="flat")
+    env = wwwserve.parallel_env(SCENARIO, actions="flat", market="quotes")
     np.testing.assert_equal(played(name, env, 3), evaluated(wwwserve.load(name, seed=SEED), env, 3))
 
 
@@ -59,7 +58,7 @@ def test_a_mix_of_policies_plays_as_in_its_evaluation_and_stays_unchanged(env: A
 
 
 def test_another_seed_gives_a_loaded_policy_other_draws() -> None:
-    env = market_v2.parallel_env("tiny")
+    env = wwwserve.parallel_env("tiny", market="elastic")
 
     def first_actions(policy, seed):
         return str(next(iter(wwwserve.play(policy, env, seed=seed))))
@@ -90,7 +89,7 @@ def test_mistakes_in_the_loop_are_named(env: Any) -> None:
     with pytest.raises(RuntimeError, match="finish the loop"):
         wwwserve.play("random", env).metrics()
     with pytest.raises(TypeError, match="parallel_env"):
-        wwwserve.play("random", market_v2.env("tiny"))
+        wwwserve.play("random", wwwserve.env("tiny", market="elastic"))
 
 
 @pytest.mark.parametrize("name", ["ppo_general", "specialist"])

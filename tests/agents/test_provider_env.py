@@ -24,7 +24,7 @@ def test_it_is_what_gymnasium_and_stable_baselines_expect() -> None:
 @pytest.mark.parametrize("others", ["paper", "specialist"])
 def test_the_others_play_as_in_an_evaluation(others: str) -> None:
     """With a learner that does what they do, all is as if one policy played everybody."""
-    env = wwwserve.ProviderEnv("tiny", others=others, provider=1)
+    env = wwwserve.ProviderEnv("tiny", market="wwwserve", others=others, provider=1)
     env.reset(seed=5)
     batch, player = env.market.batch, load(others).player
     batch.set_controller(load(others).controller)
@@ -64,7 +64,7 @@ def test_episodes_without_the_learner_are_skipped_and_the_others_kept() -> None:
 def test_flat_actions_play_the_same_episode_as_levels() -> None:
     rewards = []
     for actions, action in (("levels", np.array([4, 1, 3])), ("flat", 25 * 4 + 5 * 1 + 3)):
-        env = gymnasium.make("wwwserve/provider-v2", actions=actions)
+        env = wwwserve.ProviderEnv(market="elastic", actions=actions)
         env.reset(seed=0)
         rewards.append([env.step(action)[1] for _ in range(10)])
     assert rewards[0] == rewards[1]

@@ -167,8 +167,8 @@ def test_each_episode_of_fleets_draws_another_fleet():
     assert {len(set(row.round(9))) for row in batch.world.driver["dollars_per_s"].reshape(200, -1)} == {1, 2}
 
 
-def test_market_v3_decides_only_whether_engines_run():
-    env = wwwserve.market_v3.parallel_env()
+def test_fleet_v0_decides_only_whether_engines_run():
+    env = wwwserve.fleet_v0.parallel_env()
     observations, infos = env.reset(seed=2)
     for _ in range(30):
         actions = {agent: env.action_space(agent).sample(infos[agent]["action_mask"]) for agent in env.agents}

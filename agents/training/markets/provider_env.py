@@ -10,11 +10,14 @@ import gymnasium
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
-from wwwserve.agents.policies.registry import CARD_FILE, HINDSIGHT, PolicyError, folder_of
+from wwwserve.agents.policies.registry import CARD_FILE, HINDSIGHT, PolicyError, folder_of, read_card
+from wwwserve.agents.policies.training_terms import config_in
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.attributes import fixed
 from wwwserve.envs.env import MarketParallelEnv
+from wwwserve.market.market_config import MarketConfig
 
 _PLAYERS: "WeakValueDictionary[int, ProviderEnv]" = WeakValueDictionary()
 """By the id of a user's object, the environment in which it plays an episode."""
@@ -27,18 +30,29 @@ def _read_card(others: object) -> bytes | None:
     return None
 
 
+def _trained_terms(others: PolicyLike) -> MarketConfig | None:
+    if isinstance(others, str | os.PathLike):
+        folder = folder_of(str(others))
+        card = read_card(folder) if folder else {}
+    else:
+        card = card_of(others.policy if isinstance(others, LoadedPolicy) else others)
+    training = config_in(card)
+    return training.terms if training else None
+
+
 @fixed("provider", "render_mode")
 class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
-    """Made by `gymnasium.make("wwwserve/provider-v1", others="ppo_general")`, after `import wwwserve`.
+    """Made by `gymnasium.make("wwwserve/provider-v4", others="ppo_waves")`, after `import wwwserve`.
 
-    scenario     as in wwwserve/market-v1, and so are all other arguments of that environment
+    scenario     as in wwwserve/market-v4, and so are all other arguments of that environment. Without an id or `market`,
+                 the terms are those in which `others` was trained, or else the open market's
     others       policy of all other providers: a name such as specialist or constant:3-2-2, a folder or an object, as in `load`.
                  Assign it, or export to its folder again, to change the policy from the next episode on.
                  While another environment plays the same object, an episode here plays a copy
     provider     index of the one that learns; episodes that it takes no part in are skipped (`min_providers`)
     errors       ValueError
 
-    Observations and actions are those of one agent of wwwserve/market-v1. A masked level does nothing; infos hold `action_mask` and
+    Observations and actions are those of one agent of wwwserve/market-v4. A masked level does nothing; infos hold `action_mask` and
     the parts of the reward, and `action_masks()` is what MaskablePPO asks for. Episodes end by truncation.
     """
 
@@ -50,6 +64,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     def __init__(
         self, scenario: Any = "wwwserve", *, others: PolicyLike = "specialist", provider: int = 0, **arguments: Any
     ) -> None:
+        if arguments.get("market") is None:
+            arguments["market"] = _trained_terms(others)
         self.market = MarketParallelEnv(scenario, **(arguments | {"mask": "info"}))
         agents = self.market.possible_agents
         if not 0 <= provider < len(agents):
@@ -165,7 +181,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         return seen[self._name], rewards[self._name], False, truncations[self._name], infos[self._name]
 
     def action_masks(self) -> NDArray[np.bool_]:
-        """Levels that are possible now, (15,), or (125,) for flat actions."""
+        """Levels that are possible now, (20,), or (625,) for flat actions."""
         masks: NDArray[np.bool_] = self.market.action_masks()[self.provider]
         return masks
 

@@ -7,14 +7,13 @@ import numpy as np
 import pytest
 
 import wwwserve
-from wwwserve import market_v1, market_v2
 from wwwserve.conf.validation import warn_once
 from wwwserve.reward_parts import RewardParts
 
 
 @pytest.mark.parametrize("actions", ["levels", "flat"])
 def test_action_spaces_sample_with_the_masks_of_all_agents(actions):
-    env = market_v2.parallel_env(actions=actions, invalid_action="raise")
+    env = wwwserve.parallel_env(actions=actions, invalid_action="raise", market="elastic")
     env.reset(seed=0)
     assert not env.action_masks().all()
     for _ in range(5):
@@ -24,7 +23,7 @@ def test_action_spaces_sample_with_the_masks_of_all_agents(actions):
 @pytest.mark.parametrize("team_share", [0.0, 0.25])
 def test_a_callable_reward_is_blended_by_team_share(team_share):
     arguments = {"reward": lambda parts: 2 * parts["attained"], "overrides": {"env.reward.team_share": team_share}}
-    env, unequal = copy.deepcopy(market_v1.parallel_env("tiny", **arguments)), False
+    env, unequal = copy.deepcopy(wwwserve.parallel_env("tiny", **arguments, market="quotes")), False
     env.reset(seed=1)
     while env.agents:
         _, rewards, _, _, infos = env.step(dict.fromkeys(env.agents, (2, 2, 2)))
@@ -55,7 +54,7 @@ def test_a_loop_over_the_parts_of_a_reward_skips_the_masks():
         assert "online" in parts and parts.get("present") is parts["present"]
         return sum(parts.values())
 
-    batch = market_v2.parallel_env(reward=reward).batch
+    batch = wwwserve.parallel_env(reward=reward, market="elastic").batch
     batch.step(highest_levels(batch))
 
 
@@ -77,7 +76,7 @@ def test_a_rewards_own_price_survives_a_merge_with_the_parts():
 
 
 def test_terms_change_only_by_a_new_batch_which_can_continue_the_episodes():
-    old = market_v2.parallel_env().batch
+    old = wwwserve.parallel_env(market="elastic").batch
     old.step(highest_levels(old))
     terms = replace(old.terms, price_flex=2.0)
     with pytest.raises(AttributeError, match="terms cannot be changed"):
@@ -91,7 +90,7 @@ def test_terms_change_only_by_a_new_batch_which_can_continue_the_episodes():
 
 
 def test_arguments_change_only_the_settings_that_they_name():
-    env = market_v2.parallel_env(providers=3, reward={"gpu_cost": 50}, overrides={"market.duel_rate": 0.2, "env.request_slots": 99})
+    env = wwwserve.parallel_env(providers=3, reward={"gpu_cost": 50}, overrides={"market.duel_rate": 0.2, "env.request_slots": 99}, market="elastic")
     waves = wwwserve.scenario("waves")
     changes = {"providers": [replace(waves.providers[0], count=3)], "reward": replace(waves.reward, gpu_cost=50)}
     assert env.batch.scenario == replace(waves, **changes, min_providers=None, request_slots=99, max_requests=None)
@@ -112,16 +111,16 @@ def test_arguments_change_only_the_settings_that_they_name():
 )
 def test_invalid_arguments_are_refused_by_name(arguments, said):
     with pytest.raises(ValueError, match=said):
-        market_v2.parallel_env(**arguments)
+        wwwserve.parallel_env(**arguments, market="elastic")
 
 
 def test_an_elastic_market_warns_about_the_default_scenario_of_the_older_ones(tmp_path, caplog):
     warn_once.cache_clear()
     (tmp_path / "mine.yaml").write_text("defaults: [wwwserve]\nname: mine\n")
-    market_v1.parallel_env(tmp_path / "mine.yaml")
-    market_v2.parallel_env("wwwserve")
+    wwwserve.parallel_env(tmp_path / "mine.yaml", market="quotes")
+    wwwserve.parallel_env("wwwserve", market="elastic")
     assert not caplog.text
     for scenario in (tmp_path / "mine.yaml", wwwserve.scenario("wwwserve")):
         caplog.clear()
-        assert len(market_v2.parallel_env(scenario).possible_agents) == 16
+        assert len(wwwserve.parallel_env(scenario, market="elastic").possible_agents) == 16
         assert "conf/env/waves.yaml" in caplog.text

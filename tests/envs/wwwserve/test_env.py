@@ -20,10 +20,11 @@ import wwwserve as package
 from tests.envs.wwwserve.play import draw_legal
 from wwwserve.conf import ConfigError
 from wwwserve.envs import config_files
-from wwwserve.envs.env import MarketAECEnv, env, parallel_env, raw_env
+from wwwserve.envs.env import MarketAECEnv
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market.action import MASK_SIZE, NOOP
 from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market_v0 import env, parallel_env, raw_env
 
 with warnings.catch_warnings():  # PettingZoo's tests import an environment of its own in the way that it has itself deprecated
     warnings.simplefilter("ignore", DeprecationWarning)
@@ -47,7 +48,7 @@ KNOWN_WARNINGS = {
 """What api_test says of every observation that holds a mask, and of MultiDiscrete, but of some environments of its own by name."""
 
 # the garbage collector may find an open file of any earlier test
-pytestmark = pytest.mark.filterwarnings("error", "ignore::ResourceWarning", "ignore:wwwserve. no market is named")
+pytestmark = pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 
 
 @pytest.fixture(autouse=True)
@@ -91,8 +92,8 @@ def test_every_form_passes_api_test_with_warnings_about_its_spaces_only(argument
     assert {str(warning.message) for warning in caught} <= KNOWN_WARNINGS
 
 
-def test_market_v2_passes_pettingzoos_own_tests() -> None:
-    parallel, aec = (partial(pettingzoo.make, kind, "wwwserve/market-v2", max_cycles=6) for kind in ("parallel", "aec"))
+def test_the_elastic_market_passes_pettingzoos_own_tests() -> None:
+    parallel, aec = (partial(pettingzoo.make, kind, "wwwserve/market-v4", market="elastic", max_cycles=6) for kind in ("parallel", "aec"))
     assert isinstance(parallel().observation_space("provider_0"), Box)
     parallel_api_test(parallel(), num_cycles=12)
     api_test(aec(actions="flat"), num_cycles=12)
@@ -354,14 +355,7 @@ def test_an_unknown_scenario_and_a_negative_seed_are_refused() -> None:
     assert isinstance(env("tiny").unwrapped, MarketAECEnv)
 
 
-@pytest.mark.parametrize("make", [parallel_env, raw_env, env])
-def test_the_default_market_is_v0_with_a_warning(make: Any) -> None:
-    with pytest.warns(UserWarning, match="market_v4") as caught:
-        assert make("tiny").metadata["name"] == "wwwserve_market_v0"
-    assert [warning.filename for warning in caught] == [__file__]
-
-
-@pytest.mark.parametrize("version", ["v0", "v1", "v2", "v4"])
+@pytest.mark.parametrize("version", ["v0", "v4"])
 def test_a_versioned_module_makes_the_registered_environment_with_dicts_of_spaces(version: str) -> None:
     module, registered = getattr(package, f"market_{version}"), pettingzoo.make("parallel", f"wwwserve/market-{version}")
     for made in (module.parallel_env(), module.raw_env(), module.env().unwrapped):

@@ -48,7 +48,7 @@ def test_a_state_that_was_saved_with_fixed_tables_is_restored() -> None:
 
 def test_a_batch_that_cannot_fit_is_refused() -> None:
     with pytest.raises(wwwserve.ConfigError, match="networks=1000000000 needs"):
-        wwwserve.Simulation(env=wwwserve.scenario("tiny"), market=wwwserve.terms()).batch(networks=10**9)
+        wwwserve.Simulation(env=wwwserve.scenario("tiny"), market=wwwserve.terms("wwwserve")).batch(networks=10**9)
 
 
 @pytest.mark.parametrize(("line", "file"), [("0::/job/a", "job/memory.max"), ("4:memory:/job/a", "memory/memory.limit_in_bytes")])

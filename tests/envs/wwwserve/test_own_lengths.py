@@ -121,7 +121,7 @@ def test_a_bad_or_oversized_log_is_refused(tmp_path, monkeypatch, text, words):
 )
 def test_bad_lengths_get_one_error_with_their_key(mine, value, words):
     with pytest.raises(ConfigError, match=f"^overrides: {KEY}{words}.*$"):
-        with_overrides(scenario(mine), terms(), {KEY: value})
+        with_overrides(scenario(mine), terms("wwwserve"), {KEY: value})
 
 
 def test_an_oversized_gzip_file_is_refused_before_it_is_read(tmp_path, monkeypatch):

@@ -80,7 +80,7 @@ def test_a_rule_that_is_broken_is_told_with_key_value_and_way_out(changes: dict[
 
 def test_a_batch_refuses_a_scenario_that_does_not_fit() -> None:
     with pytest.raises(ValueError, match="arrivals_until_s must be <= horizon_s = 60, got 61"):
-        BatchedMarket(replace(config_files.scenario("tiny"), arrivals_until_s=61.0), config_files.terms(), PROFILES)
+        BatchedMarket(replace(config_files.scenario("tiny"), arrivals_until_s=61.0), config_files.terms("wwwserve"), PROFILES)
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def rates_of(demand: Demand, episodes: int) -> np.ndarray:
     tiny = config_files.scenario("tiny")
     lone = replace(tiny.providers[0], count=1, demand=demand)
     whole = replace(tiny, providers=[lone], horizon_s=1000.0, arrivals_until_s=1000.0, max_requests=4096)
-    batch = BatchedMarket(whole, config_files.terms(), PROFILES, networks=episodes, seed=1, record=True, autoreset=False)
+    batch = BatchedMarket(whole, config_files.terms("wwwserve"), PROFILES, networks=episodes, seed=1, record=True, autoreset=False)
     for _ in range(1000):
         batch.step(np.zeros((episodes, 1, 3), np.int64))
     rows = batch.outcomes()
@@ -169,7 +169,7 @@ def test_a_trace_is_dealt_out_row_by_row(tmp_path: Path) -> None:
     tiny = config_files.scenario("tiny")
     demand = Demand("requests_per_s", [], 0.0, 1.0, None, str(file))
     batch = BatchedMarket(
-        replace(tiny, providers=[replace(tiny.providers[0], count=3, demand=demand)]), config_files.terms(), PROFILES, record=True
+        replace(tiny, providers=[replace(tiny.providers[0], count=3, demand=demand)]), config_files.terms("wwwserve"), PROFILES, record=True
     )
     for _ in range(40):
         batch.step(np.zeros((1, 3, 3), np.int64))
@@ -183,7 +183,7 @@ def test_hundreds_of_providers_fit_in_memory_and_lose_no_request() -> None:
     default = config_files.scenario("wwwserve")
     (group,) = default.providers
     crowd = replace(default, providers=[replace(group, count=256)], min_providers=None, max_requests=100_000)
-    batch = BatchedMarket(crowd, config_files.terms(), config_files.profiles(set(group.profiles)), record=True, autoreset=False)
+    batch = BatchedMarket(crowd, config_files.terms("wwwserve"), config_files.profiles(set(group.profiles)), record=True, autoreset=False)
     for _ in range(batch.steps_per_episode):
         batch.step(np.full((1, 256, 3), (4, 2, 4), np.int64) * batch.masks.reshape(1, 256, 3, 5)[..., 1])
     rows, totals = batch.outcomes(), batch.totals()

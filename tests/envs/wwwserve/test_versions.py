@@ -3,7 +3,7 @@
 import hashlib
 import pickle
 import tarfile
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import gymnasium
@@ -16,24 +16,29 @@ from wwwserve import Policy
 from wwwserve.conf import read_yaml
 from wwwserve.games import GAMES, Game
 
-PINNED = [  # id, changes to the terms `wwwserve`, returns of seeds 0 and 1 under random actions
+PINNED = [  # id or class, arguments, returns of seeds 0 and 1 under random actions
     ("wwwserve/market-v0", {}, [3388, 2184]),
-    ("wwwserve/market-v0", {"most_losses": 0}, [3292, 1616]),  # its episodes in 0.1.0
+    ("wwwserve/market-v0", {"overrides": {"market.most_losses": 0}}, [3292, 1616]),  # its episodes in 0.1.0
     ("wwwserve/provider-v0", {}, [299, 246]),
-    ("wwwserve/market-v1", {}, [3132, 1495]),
-    ("wwwserve/provider-v1", {}, [343, 199]),
-    ("wwwserve/market-v2", {}, [-251, -1398]),
-    ("wwwserve/provider-v2", {}, [332, -91]),
-    ("wwwserve/market-v3", {}, [-2954, -1626]),
-    ("wwwserve/provider-v3", {}, [-158, -139]),
+    ("parallel_env", {"market": "quotes"}, [3132, 1495]),
+    ("ProviderEnv", {"market": "quotes"}, [343, 199]),
+    ("parallel_env", {"market": "elastic"}, [-251, -1398]),
+    ("ProviderEnv", {"market": "elastic"}, [332, -91]),
+    ("wwwserve/fleet-v0", {}, [-2954, -1626]),
+    ("ProviderEnv", {"front_door": True}, [-158, -139]),
     ("wwwserve/market-v4", {}, [-143, -1678]),
     ("wwwserve/provider-v4", {}, [304, -102]),
 ]
 
 
 def episode_return(name: str, seed: int, **arguments) -> int:
-    single = name in gymnasium.registry
-    env = gymnasium.make(name, **arguments) if single else pettingzoo.make("parallel", name, **arguments)
+    if name in gymnasium.registry:
+        env = gymnasium.make(name, **arguments)
+    elif name in pettingzoo.parallel_registry:
+        env = pettingzoo.make("parallel", name, **arguments)
+    else:
+        env = getattr(wwwserve, name)(**arguments)
+    single = isinstance(env, gymnasium.Env)
     random, total, over = np.random.default_rng(0), 0.0, False
     env.reset(seed=seed)
     heads = 4 if name.endswith("v4") else 3
@@ -47,9 +52,8 @@ def episode_return(name: str, seed: int, **arguments) -> int:
     return round(total)
 
 
-@pytest.mark.parametrize(("name", "changes", "returns"), PINNED)
-def test_an_id_plays_the_episodes_of_its_release(name: str, changes: dict, returns: list[int]) -> None:
-    arguments = {"market": replace(wwwserve.terms("wwwserve"), **changes)} if changes else {}
+@pytest.mark.parametrize(("name", "arguments", "returns"), PINNED)
+def test_an_id_plays_the_episodes_of_its_release(name: str, arguments: dict, returns: list[int]) -> None:
     assert [episode_return(name, seed, **arguments) for seed in (0, 1)] == returns
 
 
@@ -100,9 +104,8 @@ DIGESTS = [  # of actions, outcomes and masks; floats are summed instead: return
     (Episode(seed=4_000_000, episode=3, policy="ppo_provider"), "5c688d685b3fd8d1", [2443.02, 1169.31, 22752.87]),
     (Episode(seed=5, policy="ppo_provider"), "c44ddc70eef99c26", [3418.87, 1819.69, 22461.04]),
     (Episode("fleet-v0", seed=7), "4d247ab53f16ec0c", [-262.4, -133.99, 153327.73]),
-    (Episode("market-v3", seed=7), "4d247ab53f16ec0c", [-262.4, -133.99, 153327.73]),
-    (Episode("market-v2", seed=7), "270d5a06c6756440", [-823.1, -411.62, 17661.96]),
-    (Episode("market-v1", seed=7), "fba30928de42b57f", [374.61, 188.08, 33529.94]),
+    (Episode(arguments={"market": "elastic"}, seed=7), "270d5a06c6756440", [-823.1, -411.62, 17661.96]),
+    (Episode(arguments={"market": "quotes", "mask": "observation"}, seed=7), "fba30928de42b57f", [374.61, 188.08, 33529.94]),
     (Episode("market-v0", seed=7), "60aae6a66e8ddd87", [641.0, 320.82, 33444.55]),
 ]
 
@@ -483,17 +486,15 @@ def test_a_saved_episode_and_the_next_one_have_the_holds_and_handover_of_0_16_0(
 
 def test_every_id_is_pinned() -> None:
     ids = {*gymnasium.registry, *pettingzoo.parallel_registry, *pettingzoo.aec_registry}
-    assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED} | {"wwwserve/fleet-v0"}
+    assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED if "/" in name}
     hashed = {f"wwwserve/{episode.name}" for episode, *_ in DIGESTS}
     assert {name for name in pettingzoo.parallel_registry if name.startswith("wwwserve/")} == hashed
-    for registry in (pettingzoo.parallel_registry, pettingzoo.aec_registry):
-        assert registry["wwwserve/fleet-v0"].kwargs == registry["wwwserve/market-v3"].kwargs
 
 
-@pytest.mark.parametrize("game", GAMES, ids=lambda game: game.title)
+@pytest.mark.parametrize("game", [game for game in GAMES if game.id], ids=lambda game: game.title)
 def test_an_id_makes_the_game_that_its_record_describes(game: Game) -> None:
-    made = pettingzoo.make("parallel", f"wwwserve/{game.ids[0]}")
-    assert made.metadata["name"] == f"wwwserve_market_{game.version}"
+    made = pettingzoo.make("parallel", f"wwwserve/{game.id}")
+    assert made.metadata["name"] == f"wwwserve_{game.id}".replace("-", "_")
     assert made.batch.scenario.providers == wwwserve.scenario(game.scenario).providers
 
 
