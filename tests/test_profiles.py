@@ -74,7 +74,9 @@ def test_corrections_apply_in_engine_model_2_and_keep_what_a_user_has_overridden
 
 @pytest.mark.parametrize(("version", "async_scheduling"), [(1, 0), (2, 1)])
 def test_a_market_runs_the_engine_model_of_its_terms(version: int, async_scheduling: int) -> None:
-    batch = BatchedMarket(scenario("paper-2"), replace(terms("wwwserve"), engine_model=version), profiles(), networks=1, compiled=False)
+    batch = BatchedMarket(
+        scenario("paper-2"), replace(terms("wwwserve"), engine_model=version), profiles(), networks=1, compiled=False
+    )
     assert {profile.async_scheduling for profile in batch.world.profile} == {async_scheduling}
 
 

@@ -90,7 +90,9 @@ def test_terms_change_only_by_a_new_batch_which_can_continue_the_episodes():
 
 
 def test_arguments_change_only_the_settings_that_they_name():
-    env = wwwserve.parallel_env(providers=3, reward={"gpu_cost": 50}, overrides={"market.duel_rate": 0.2, "env.request_slots": 99}, market="elastic")
+    env = wwwserve.parallel_env(
+        providers=3, reward={"gpu_cost": 50}, overrides={"market.duel_rate": 0.2, "env.request_slots": 99}, market="elastic"
+    )
     waves = wwwserve.scenario("waves")
     changes = {"providers": [replace(waves.providers[0], count=3)], "reward": replace(waves.reward, gpu_cost=50)}
     assert env.batch.scenario == replace(waves, **changes, min_providers=None, request_slots=99, max_requests=None)

@@ -93,7 +93,9 @@ def test_every_form_passes_api_test_with_warnings_about_its_spaces_only(argument
 
 
 def test_the_elastic_market_passes_pettingzoos_own_tests() -> None:
-    parallel, aec = (partial(pettingzoo.make, kind, "wwwserve/market-v4", market="elastic", max_cycles=6) for kind in ("parallel", "aec"))
+    parallel, aec = (
+        partial(pettingzoo.make, kind, "wwwserve/market-v4", market="elastic", max_cycles=6) for kind in ("parallel", "aec")
+    )
     assert isinstance(parallel().observation_space("provider_0"), Box)
     parallel_api_test(parallel(), num_cycles=12)
     api_test(aec(actions="flat"), num_cycles=12)

@@ -169,7 +169,10 @@ def test_a_trace_is_dealt_out_row_by_row(tmp_path: Path) -> None:
     tiny = config_files.scenario("tiny")
     demand = Demand("requests_per_s", [], 0.0, 1.0, None, str(file))
     batch = BatchedMarket(
-        replace(tiny, providers=[replace(tiny.providers[0], count=3, demand=demand)]), config_files.terms("wwwserve"), PROFILES, record=True
+        replace(tiny, providers=[replace(tiny.providers[0], count=3, demand=demand)]),
+        config_files.terms("wwwserve"),
+        PROFILES,
+        record=True,
     )
     for _ in range(40):
         batch.step(np.zeros((1, 3, 3), np.int64))
@@ -183,7 +186,9 @@ def test_hundreds_of_providers_fit_in_memory_and_lose_no_request() -> None:
     default = config_files.scenario("wwwserve")
     (group,) = default.providers
     crowd = replace(default, providers=[replace(group, count=256)], min_providers=None, max_requests=100_000)
-    batch = BatchedMarket(crowd, config_files.terms("wwwserve"), config_files.profiles(set(group.profiles)), record=True, autoreset=False)
+    batch = BatchedMarket(
+        crowd, config_files.terms("wwwserve"), config_files.profiles(set(group.profiles)), record=True, autoreset=False
+    )
     for _ in range(batch.steps_per_episode):
         batch.step(np.full((1, 256, 3), (4, 2, 4), np.int64) * batch.masks.reshape(1, 256, 3, 5)[..., 1])
     rows, totals = batch.outcomes(), batch.totals()
