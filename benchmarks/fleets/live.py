@@ -17,7 +17,7 @@ from live_bridge.errors import UserError
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports, scratch_folder
 from live_bridge.tools.compare.metric_diff import numbers
 from live_bridge.tools.traffic.replay import processes, replay
-from live_bridge.tools.traffic.scenario import Episode, client_of, episode_of, with_details
+from live_bridge.tools.traffic.scenario import Episode, RequestDetails, episode_of
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.record_episode import EpisodeSetup, record_episode
 from wwwserve.agents.policies.policy import load
@@ -70,7 +70,7 @@ def simulate(env: Scenario, policy: str) -> Episode:
 
 async def compare(env: Scenario, episode: Episode, policy: str, time_scale: float) -> dict[str, Any]:
     """The simulator has a provider for each engine, and the node gets the requests of them all."""
-    demand = [with_details(request._replace(provider=0), client_of(request)) for request in episode.demand]
+    demand = [request._replace(provider=0, details=RequestDetails()) for request in episode.demand]
     merged = episode._replace(places=episode.places[:1], demand=demand)
     with scratch_folder() as folder:
         async with processes([node("fleet", folder, reserve_ports(1)[0], _settings(env, policy, time_scale))]) as nodes:

@@ -21,7 +21,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from live_bridge.tools.traffic.clients import OrdinaryClients
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
-from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec, with_details
+from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec
 from wwwserve.envs.demand import traces
 from wwwserve.market.action import TIER_NAMES
 
@@ -58,7 +58,7 @@ def _demand(span_s: float, peak: float, length_share: float, slo_s: float) -> li
     tier = TIER_NAMES.index(_TIER)
     client = ClientSpec(application=1, max_tokens=max(output for _, output in lengths))
     return [
-        with_details(RequestSpec(time, 0, prompt, output, output, slo_s, tier), client)
+        RequestSpec(time, 0, prompt, output, output, slo_s, tier, client=client)
         for time, (prompt, output) in zip(times.tolist(), lengths, strict=True)
     ]
 

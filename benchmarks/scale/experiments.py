@@ -17,7 +17,7 @@ from live_bridge.ledger.audit import audit_url
 from live_bridge.ledger.client import PREFIX
 from live_bridge.tools.traffic.clients import OrdinaryClients
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
-from live_bridge.tools.traffic.scenario import FINISHED, ClientSpec, RequestSpec, rows, with_details
+from live_bridge.tools.traffic.scenario import FINISHED, ClientSpec, RequestSpec, rows
 from wwwserve.agents.evaluation.metrics import measure
 from wwwserve.market.action import TIER_NAMES
 
@@ -150,7 +150,7 @@ class Experiments:
         nodes, tier, is_over = len(self._nodes), TIER_NAMES.index("priority"), False
         slo_s, size = self._market.episode.places[0].slo_s[tier], (ASKED_TOKENS,) * 3
         client = ClientSpec(application=1, max_tokens=ASKED_TOKENS)
-        asks = (with_details(RequestSpec(k * ASK_EVERY_S / nodes, k % nodes, *size, slo_s, tier), client) for k in count())
+        asks = (RequestSpec(k * ASK_EVERY_S / nodes, k % nodes, *size, slo_s, tier, client=client) for k in count())
         playing = asyncio.create_task(self._users().play(takewhile(lambda _: not is_over, asks), math.inf))
         await self._clock.sleep(LEAD_S)
         yield found

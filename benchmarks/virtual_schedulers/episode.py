@@ -17,7 +17,7 @@ from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
 from live_bridge.scheduler.view import SchedulerView
 from live_bridge.tools.cluster.cluster_config import settings_of
-from live_bridge.tools.traffic.scenario import FINISHED, UNFINISHED, EngineCosts, Episode, RunResult, client_of, rows
+from live_bridge.tools.traffic.scenario import FINISHED, UNFINISHED, EngineCosts, Episode, RunResult, rows
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.conf import validate
 from wwwserve.market import ledger
@@ -91,7 +91,7 @@ class Provider(Node):
 
     def arrive(self, request: str) -> None:
         spec = self.network.requests[request]
-        application, limit = client_of(spec)
+        application, limit = spec.client.application, spec.client.max_tokens
         size = self._estimator.expect(Source("", spec.tier, str(application)), spec.prompt_tokens, limit or None)
         self._sizes[request] = size
         if self.network.is_exact:  # such an engine takes requests without a command
@@ -128,7 +128,7 @@ class VirtualMarket(Network):
         accounts = allocate_records(ledger.ACCOUNT, count)
         for account in accounts:
             ledger.open_account(account, round(terms.initial_credit * MICRO), round(terms.initial_stake * MICRO))
-        delay_s = [(has_delays and getattr(spec, "delay_s", None)) or [0.0] * count for spec in episode.places]
+        delay_s = [(has_delays and spec.delay_s) or [0.0] * count for spec in episode.places]
         super().__init__(terms, accounts, delay_s, is_exact=is_exact)
         self._episode = episode
         with tempfile.TemporaryDirectory() as folder:

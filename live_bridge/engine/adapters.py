@@ -31,29 +31,15 @@ class EngineLoad(NamedTuple):
     asleep: bool = False  # it takes requests, and answers them when somebody wakes it
     max_num_seqs: int | None = None  # requests that it can run at once
     fails_when_full: bool = False  # it starts requests that its KV cache cannot hold, and then all running ones fail
+    prompt_tokens: float = 0.0  # among `tokens`
+    cache_queries: float | None = None  # tokens looked up in the prefix cache
+    cache_hits: float = 0.0
+    bypassed: int = 0  # waiting requests that a new one would overtake
 
     @property
     def blocking(self) -> int:
         """The waiting requests behind which a new one would have to wait."""
-        return self.waiting
-
-
-class LoadWithPrompts(EngineLoad):
-    """The reading of an engine that counts the tokens of prompts."""
-
-    prompt_tokens = 0.0  # among `tokens`
-    cache_queries: float | None = None  # looked up in the prefix cache
-    cache_hits = 0.0
-    bypassed = 0  # waiting requests that a new one would overtake
-
-    @property
-    def blocking(self) -> int:
         return max(self.waiting - self.bypassed, 0)
-
-    def _replace(self, **changes: Any) -> "LoadWithPrompts":
-        load = LoadWithPrompts(**self._asdict() | changes)
-        vars(load).update(vars(self))
-        return load
 
 
 class Adapter:
@@ -119,7 +105,7 @@ class Vllm(Adapter):
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         page = MetricsPage(text, url, "(vLLM 0.32 exports it); is this a vLLM server?")
         awake = [one.value for one in page.samples("vllm:engine_sleep_state") if one.labels.get("sleep_state") == "awake"]
-        load = LoadWithPrompts(
+        load = EngineLoad(
             running=page.count("vllm:num_requests_running"),
             waiting=page.count("vllm:num_requests_waiting"),
             usage=page.share("vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc"),
@@ -127,12 +113,10 @@ class Vllm(Adapter):
             read_s=now_s,
             tokens=page.total("vllm:generation_tokens_total"),
             asleep=bool(awake) and not any(awake),
+            cache_queries=page.total("vllm:prefix_cache_queries_total"),
+            cache_hits=sum(page.total(f"vllm:{cache}_cache_hits_total") or 0.0 for cache in ("prefix", "external_prefix")),
         )
-        load.cache_queries = page.total("vllm:prefix_cache_queries_total")
-        load.cache_hits = sum(page.total(f"vllm:{cache}_cache_hits_total") or 0.0 for cache in ("prefix", "external_prefix"))
-        if load.waiting:
-            load.bypassed = self._bypassed(page, load.waiting)
-        return load
+        return load._replace(bypassed=self._bypassed(page, load.waiting)) if load.waiting else load
 
     def _bypassed(self, page: MetricsPage, waiting: int) -> int:
         """Count the requests that wait for something else than capacity.
@@ -178,19 +162,20 @@ class Sglang(Adapter):
         page = MetricsPage(text, url, "(SGLang exports it with --enable-metrics); is this an SGLang server?")
         sizes = page.by_engine(SGLANG_TOKENS).values()
         counter = "sglang:realtime_tokens_total"
-        load = LoadWithPrompts(
+        processed = page.total(counter)
+        prefills = [one for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill")]
+        prompt_tokens = sum(one.value for one in prefills)
+        return EngineLoad(
             running=page.count("sglang:num_running_reqs"),
             waiting=page.count("sglang:num_queue_reqs"),
             usage=page.share("sglang:token_usage"),
             kv_blocks=sum(int(tokens) // BLOCK_TOKENS for tokens in sizes) or None,
             read_s=now_s,
-            tokens=page.total(counter),
+            tokens=processed,
+            prompt_tokens=prompt_tokens,
+            cache_queries=None if processed is None else prompt_tokens,
+            cache_hits=sum(one.value for one in prefills if one.labels["mode"] == "prefill_cache"),
         )
-        prefills = [one for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill")]
-        load.prompt_tokens = sum(one.value for one in prefills)
-        load.cache_queries = None if load.tokens is None else load.prompt_tokens
-        load.cache_hits = sum(one.value for one in prefills if one.labels["mode"] == "prefill_cache")
-        return load
 
     def models(self, text: str | bytes) -> dict[str, dict[str, Any]]:
         """Add `BASE:ADAPTER` for each LoRA adapter: SGLang lists its bare name, but applies it only under this one."""

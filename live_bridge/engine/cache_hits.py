@@ -6,7 +6,7 @@ from collections import deque
 import numpy as np
 from numpy.typing import NDArray
 
-from live_bridge.engine.adapters import EngineLoad, LoadWithPrompts
+from live_bridge.engine.adapters import EngineLoad
 from live_bridge.engine.speed import CACHE_ASSUMED, CACHED, END, FIRST, PROMPT, START, Floats
 from live_bridge.execution.job import InFlightRequest
 
@@ -25,7 +25,7 @@ class CacheHits:
         self.read_s = math.inf
         """Until when hits are known; infinite if no reading is to be expected."""
         self._first_s = math.inf  # of the first reading
-        self._load: LoadWithPrompts | None = None
+        self._load: EngineLoad | None = None
         self._intervals: deque[tuple[float, float, float, float]] = deque(maxlen=_INTERVALS)  # from, to, queried tokens, hits
 
     @property
@@ -34,7 +34,7 @@ class CacheHits:
         return self._intervals[0][0] if len(self._intervals) == _INTERVALS else -math.inf
 
     def read(self, load: EngineLoad | None) -> None:
-        if not isinstance(load, LoadWithPrompts) or load.cache_queries is None:
+        if load is None or load.cache_queries is None:
             self.read_s = math.inf
             return
         if before := self._load:

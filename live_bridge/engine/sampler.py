@@ -4,7 +4,7 @@ from itertools import accumulate
 from statistics import fmean
 from typing import NamedTuple
 
-from live_bridge.engine.adapters import EngineLoad, LoadWithPrompts
+from live_bridge.engine.adapters import EngineLoad
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.scheduler.events import EngineProgress
@@ -92,9 +92,7 @@ class ProgressSampler:
             self._tokens_per_s = None
         elif load.read_s > before.read_s:
             request_s = 0.5 * (before.running + load.running) * (load.read_s - before.read_s)
-            generated = load.tokens - before.tokens
-            if isinstance(load, LoadWithPrompts) and isinstance(before, LoadWithPrompts):
-                generated -= load.prompt_tokens - before.prompt_tokens
+            generated = (load.tokens - before.tokens) - (load.prompt_tokens - before.prompt_tokens)
             self._tokens_per_s = max(generated, 0.0) / request_s or None  # some count only finished answers
 
     def _read_prompts(self, jobs: list[InFlightRequest], now: float) -> set[InFlightRequest]:

@@ -40,7 +40,7 @@ One answer can show a recovery, but no slowdown: its client may have read slowly
 STEPS, DELTA = 8, 1e-3
 
 
-class Served(NamedTuple):
+class Measured(NamedTuple):
     """A request in the engine. One that is not whole only counts as load on the others."""
 
     start_s: float
@@ -50,18 +50,6 @@ class Served(NamedTuple):
     is_whole: bool  # its time is that of its tokens
     first_s: float = 0.0  # time of the first token of a stream; 0 = unknown
     cached_tokens: int = 0  # reported or believed to need no prefill
-
-
-class Measured(NamedTuple):
-    """As Served, with how far it can be believed. That tuple is released, so it cannot gain these fields."""
-
-    start_s: float
-    end_s: float
-    prompt_tokens: int
-    output_tokens: int
-    is_whole: bool
-    first_s: float = 0.0
-    cached_tokens: int = 0
     is_cache_assumed: bool = False  # `cached_tokens` are those of the turn before, which the engine may have dropped
     is_rough: bool = False  # its steps are estimated, so it teaches only where no exact answer does
 
@@ -85,13 +73,11 @@ START, END, PROMPT, OUTPUT, WHOLE, FIRST, CACHED, CACHE_ASSUMED, ROUGH = range(l
 """The columns of `as_rows`."""
 
 
-def as_rows(served: Sequence[Served | Measured] | Floats) -> Floats:
+def as_rows(served: Sequence[Measured] | Floats) -> Floats:
     """Return an array with the columns of Measured, in the order of starts."""
     if isinstance(served, np.ndarray):
         values = np.pad(served, ((0, 0), (0, len(Measured._fields) - served.shape[1])))
     else:
-        if Served in map(type, served):
-            served = [Measured(*one) for one in served]
         values = np.fromiter(chain.from_iterable(served), np.float64)
     rows = values.reshape(-1, len(Measured._fields))
     rows[:, CACHED] = np.minimum(rows[:, CACHED], rows[:, PROMPT])
@@ -150,7 +136,7 @@ def since_change(surprises: Sequence[Surprise]) -> list[Surprise]:
     return []
 
 
-def fit(guess: EngineProfile, served: Sequence[Served | Measured] | Floats, since_s: float = -np.inf) -> EngineProfile | None:
+def fit(guess: EngineProfile, served: Sequence[Measured] | Floats, since_s: float = -np.inf) -> EngineProfile | None:
     """Return `guess` with the costs that explain `served` best, and their median `error`; None without a complete answer.
 
     since_s   requests that started earlier only count as load on the others

@@ -38,7 +38,7 @@ from live_bridge.tools.compare.compare_simulator import WIDTH
 from live_bridge.tools.compare.metric_diff import rewards
 from live_bridge.tools.traffic.load_generator import LoadGenerator, RequestResult, repeated
 from live_bridge.tools.traffic.replay import run_result, targets_of
-from live_bridge.tools.traffic.scenario import FAILED, FINISHED, Episode, FunctionReward, RequestSpec
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, Episode, RequestSpec
 from wwwserve.conf import ConfigError
 from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.validation import warn_once
@@ -132,8 +132,8 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
             engines = " on paced vLLM" if config.engine == "paced" else ""
             console.print(f"{len(members)} nodes{engines}, policy {policy}, {config.time_scale:g}x real time; Ctrl-C ends it")
             console.print(f"dashboard: [bold]{members[0].url}/[/]   OpenAI API: {members[0].url}/v1", soft_wrap=True)
-            if isinstance(episode.reward, FunctionReward):
-                console.print(episode.reward.note, markup=False)
+            if episode.reward_function:
+                console.print(episode.reward_function.note, markup=False)
             await _watch(config, show, cluster, client, duration_s, over, console)
             states = await _states(client, members)
             console.print(_nodes(show, states, cluster))
@@ -284,7 +284,7 @@ def _nodes(show: MarketRun, states: Sequence[NodeState | None], cluster: LocalCl
     table = Table(title="the market (from peers: requests of peers)", title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     is_elastic = show.episode.is_elastic
     table.caption = "reward: without the latency term" if is_elastic else None
-    shaped = _shaped_rewards(show, states) if isinstance(show.episode.reward, FunctionReward) else []
+    shaped = _shaped_rewards(show, states) if show.episode.reward_function else []
     for name in ("node", "engine"):
         table.add_column(name)
     for name in (

@@ -9,7 +9,7 @@ from benchmarks.quote.nodes import config_of
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.tools.cluster import cluster_config
 from live_bridge.tools.compare.metric_diff import numbers
-from live_bridge.tools.traffic.scenario import RequestSpec
+from live_bridge.tools.traffic.scenario import ClientSpec
 from tests.live_bridge.shifting_traffic import CHAT
 
 
@@ -45,7 +45,7 @@ def test_delays_and_exact_engines_are_arguments_of_one_harness():
 @pytest.mark.long
 def test_providers_served_as_trained_hand_short_chats_over_to_the_default_under_the_learned_reserve():
     episode = config_of(["ppo_router"], 3, 800, 0, "--as-trained", "--load=0.5").simulate([])
-    chats = [RequestSpec(*one)._replace(**CHAT) for one in episode.demand]
+    chats = [one._replace(**CHAT, client=ClientSpec()) for one in episode.demand]
     market = VirtualMarket(episode._replace(demand=chats), "ppo_router")
     assert numbers(market.play(), episode)["slo_attainment"] > 0.95
     assert {(node.scheduler.node.handed_over, node.scheduler.node.is_learned) for node in market.nodes} == {(1, 1)}

@@ -21,14 +21,11 @@ async def play(folder):
     from benchmarks.quote.nodes import config_of
     from live_bridge.scheduler import event_log
     from live_bridge.tools.traffic.replay import members_of, replay
-    from live_bridge.tools.traffic.scenario import RequestSpec
 
     event_log.FILE_BYTES = LOG_FILE_BYTES
     config = config_of([POLICY], NODES, HORIZON_S, SEED, "--load=0.5")
     episode = config.simulate([]).without_clients()
-    demand = [
-        RequestSpec(*one)._replace(**CHAT) if CHATS_FROM_S <= one.arrival_s < CHATS_UNTIL_S else one for one in episode.demand
-    ]
+    demand = [one._replace(**CHAT) if CHATS_FROM_S <= one.arrival_s < CHATS_UNTIL_S else one for one in episode.demand]
     episode = episode._replace(demand=demand)
     config = config._replace(overrides=config.overrides | {"capacity.as_trained": True})
     statuses = []

@@ -102,7 +102,7 @@ def _engine_of_each(requests: Requests, ends_s: Array, count: int) -> NDArray[An
     return np.array(engines)
 
 
-def _served(requests: Requests, ends_s: Array, profile: EngineProfile, offset_s: float) -> list[speed.Served]:
+def _served(requests: Requests, ends_s: Array, profile: EngineProfile, offset_s: float) -> list[speed.Measured]:
     """`speed.fit` knows no queue, so a request starts here when one engine's batch and KV cache have room for it."""
     served = []
     running: list[tuple[float, float]] = []  # end and tokens
@@ -119,7 +119,7 @@ def _served(requests: Requests, ends_s: Array, profile: EngineProfile, offset_s:
         held += prompt + output / 2.0
         first_s = offset_s + arrival_s + ttft_s if ttft_s and start_s == arrival_s else 0.0
         is_whole = math.isfinite(latency_s) and start_s < end_s
-        served.append(speed.Served(offset_s + start_s, offset_s + end_s, prompt, output, is_whole, first_s, cached))
+        served.append(speed.Measured(offset_s + start_s, offset_s + end_s, prompt, output, is_whole, first_s, cached))
     return served
 
 
@@ -149,7 +149,7 @@ class Fitter:
     def _with_fitted_costs(self, fleet: Fleet) -> Fleet:
         """Fit the proportions of the costs to the busiest engine of each window."""
         guess = fleet.engines[0].profile
-        served: list[speed.Served] = []
+        served: list[speed.Measured] = []
         for window in self._earlier:
             requests = window.requests
             ends_s = requests["arrival_s"] + np.where(window.is_compared, requests["latency_s"], self._replay(fleet, window))

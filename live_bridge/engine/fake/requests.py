@@ -47,10 +47,7 @@ class CompletionRequest(NamedTuple):
     stream: bool = False
     usage: bool = False  # whether a stream ends with the token counts
     usage_each: bool = False  # whether each event has them, too
-
-
-class StoppingRequest(CompletionRequest):
-    """A request whose `logit_bias` forces a stop token as soon as `min_tokens` allows it."""
+    forces_stop: bool = False  # its `logit_bias` forces a stop token as soon as `min_tokens` allows it
 
 
 def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
@@ -72,8 +69,7 @@ def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
         limit = newer if newer is not None else limit
     elif limit is None:
         limit = COMPLETION_TOKENS
-    kind = StoppingRequest if _forces_stop(asked) else CompletionRequest
-    return kind(
+    return CompletionRequest(
         chat=chat,
         model=asked.get("model"),
         prompts=_messages(asked.get("messages"), "messages") if chat else _prompts(asked.get("prompt"), "prompt"),
@@ -84,6 +80,7 @@ def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
         stream=stream,
         usage=bool(options and options.get("include_usage")),
         usage_each=bool(options and options.get("include_usage") and options.get("continuous_usage_stats")),
+        forces_stop=_forces_stop(asked),
     )
 
 

@@ -20,7 +20,6 @@ from live_bridge.engine.fake.engine import FakeEngine, FakeSequence, Size, Submi
 from live_bridge.engine.fake.requests import (
     BadRequest,
     CompletionRequest,
-    StoppingRequest,
     parse_completion_request,
     parse_input,
     parse_messages,
@@ -240,7 +239,7 @@ class FakeEngineServer:
         limit = room if asked.limit is None else asked.limit
         if asked.least > limit:
             raise BadRequest(400, f"min_tokens must be at most max_tokens={limit}, got {asked.least}", "min_tokens")
-        if isinstance(asked, StoppingRequest):
+        if asked.forces_stop:
             return Size(prompt, min(asked.least + 1, limit), limit)
         if asked.ignore_eos:
             return Size(prompt, limit, limit)

@@ -23,7 +23,7 @@ from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration import load_test
 from live_bridge.tools.calibration.load_test import LatencySummary, TimedRequest
 from live_bridge.tools.calibration.probe import MIN_BATCHED_TOKENS, MOST_PLACES, HttpProbe, Probe, ProbeError
-from live_bridge.tools.calibration.sweep import AsyncLimits, Coefficients, Limits, decode_step, fit, measure, run_together
+from live_bridge.tools.calibration.sweep import Coefficients, Limits, decode_step, fit, measure, run_together
 from live_bridge.tools.single_engine import refuse_replica_sets
 from wwwserve.market.profile import EngineProfile
 
@@ -143,7 +143,7 @@ def profile_text(found: Calibration, quality: float, title: str, source: str) ->
     error = _clamped("error", found.error)
     values |= {"quality": quality, "provenance": "measured", "error": float(f"{error:.2g}")}
     lines = [f"{f'{name}: {values[name]}':<31} # {meaning}" for name, meaning in MEANINGS.items()]
-    if isinstance(found.limits, AsyncLimits):
+    if found.limits.async_scheduling:
         lines.append(f"{'async_scheduling: 1':<31} # an iteration is planned when the one before it starts")
     return "\n".join([f"# {title}", *lines, f"source: {json.dumps(source)}"]) + "\n"
 

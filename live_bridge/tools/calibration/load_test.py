@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from live_bridge.tools.calibration.probe import Probe, Timing
-from live_bridge.tools.calibration.sweep import AsyncLimits, Coefficients, Decode, Limits
+from live_bridge.tools.calibration.sweep import Coefficients, Decode, Limits
 from wwwserve.market import engine_model
 from wwwserve.market.jit import allocate_records
 
@@ -78,7 +78,6 @@ def record_of(cost: Coefficients, limits: Limits) -> Any:
     for name, value in {**cost._asdict(), **limits._asdict()}.items():
         if name != "context":
             setattr(record, name, value)
-    record.async_scheduling = int(isinstance(limits, AsyncLimits))
     return record
 
 
@@ -108,7 +107,7 @@ def with_scheduling(cost: Coefficients, limits: Limits, run: Sequence[Timing]) -
     def error(candidate: Limits) -> float:
         return min(float(np.abs(np.log(predict(one, candidate, run)[0] / measured_s)).mean()) for one in _splits(cost))
 
-    return min(Limits(*limits), AsyncLimits(*limits), key=error)
+    return min(limits._replace(async_scheduling=0), limits._replace(async_scheduling=1), key=error)
 
 
 def _splits(cost: Coefficients) -> list[Coefficients]:

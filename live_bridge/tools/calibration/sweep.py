@@ -52,10 +52,7 @@ class Limits(NamedTuple):
     max_num_seqs: int
     max_num_batched_tokens: int
     context: int  # tokens of prompt and answer
-
-
-class AsyncLimits(Limits):
-    """Those of an engine that plans each iteration one step ahead, as vLLM does on a GPU."""
+    async_scheduling: int = 0  # 1: it plans each iteration one step ahead, as vLLM does on a GPU
 
 
 async def measure(probe: Probe, limits: Limits, tell: Callable[[str], None]) -> tuple[list[Prefill], list[Decode]]:

@@ -93,7 +93,8 @@ def run(args: argparse.Namespace) -> int:
     labels = [engine.label for engine in experiment.engines]
     if lag := lag_warning(experiment.folder.glob("engine-*.log")):
         notes.append(lag)
-    for note in sorted({one.get("clients_note", real_engines.EARLIER_RELEASE) for one in results["runs"]} - {""}):
+    stored_note = f"{real_engines.EXACT_REQUESTS}: an earlier release began this experiment."
+    for note in sorted({one.get("clients_note", stored_note) for one in results["runs"]} - {""}):
         print(note)
         notes.append(note)
     observed = read_observations(experiment.folder, results["runs"])

@@ -404,7 +404,7 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
         node_folder = folder / f"node-{i}"
         network = {"join": [] if i == 0 else [f"http://127.0.0.1:{ports[0]}"], "network": f"{episode.scenario}-{ports[0]}"}
         values = network | _config_of(i, episode, policy, folder, stage)
-        if history := getattr(spec, "history", None):
+        if history := spec.history:
             (node_folder / "data").mkdir(mode=0o700, exist_ok=True)
             save_histories(node_folder / "data", {_settings_of(values["engine"]).label: history})
         out.append(node(f"node-{i}", node_folder, ports[i], values, BESIDE if stage.launch_model else {}))
@@ -418,7 +418,7 @@ def settings_of(provider: int, episode: Episode, policy: str, folder: Path, stag
 
 def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: ClusterConfig) -> dict[str, Any]:
     spec = episode.places[i]
-    model = getattr(spec, "model", None)
+    model = spec.model
     # the name of the profile is the fake engine's model
     profile = folder / f"node-{i}" / "profile" / f"{model or Path(spec.profile_name).stem}.yaml"
     profile.parent.mkdir(parents=True, exist_ok=True)
@@ -427,7 +427,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
     terms.write_text(yaml.safe_dump(episode.terms, sort_keys=False), encoding="utf-8")
     engine = engine_of(stage, i) | {"profile": str(profile)}
     if engine["kind"] == "paced":
-        engine.setdefault("paced_slowdown", getattr(spec, "slowdown", 1.0))
+        engine.setdefault("paced_slowdown", spec.slowdown)
     if model and engine["kind"] != "fake":
         engine["aliases"] = [model]
     values: dict[str, Any] = {
@@ -460,7 +460,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
 
 def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     """Return the settings that give a node the limits of its simulated provider."""
-    limits = getattr(spec, "limits", {})
+    limits = spec.limits
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}

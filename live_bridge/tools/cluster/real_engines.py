@@ -23,7 +23,7 @@ from live_bridge.tools.cluster import hardware
 from live_bridge.tools.cluster.cluster_config import ClusterConfig, can_sleep, engine_of
 from live_bridge.tools.cluster.local_cluster import NodeProcess
 from live_bridge.tools.traffic.clients import ChatSize, OrdinaryClients, probe
-from live_bridge.tools.traffic.scenario import Episode, client_of
+from live_bridge.tools.traffic.scenario import Episode
 
 POLL_S = 0.2
 ATTEMPTS, RETRY_S = 3, 2.0
@@ -31,7 +31,6 @@ ATTEMPTS, RETRY_S = 3, 2.0
 EXACT_REQUESTS = (
     "Clients tell the nodes each answer's length and the simulator's forecast, so the nodes' own forecasts are not tested"
 )
-EARLIER_RELEASE = f"{EXACT_REQUESTS}: an earlier release began this experiment."
 
 
 class Server:
@@ -170,8 +169,8 @@ async def choose_clients(
 
     Engines are asked directly, so that no node sees demand before its episode.
     """
-    if episode.demand and not client_of(episode.demand[0]).application:
-        return None, EARLIER_RELEASE
+    if episode.demand and not episode.demand[0].client.application:
+        return None, f"{EXACT_REQUESTS}: the episode does not say who sends its requests."
     contexts, sizes = [], []
     for member in members:
         contexts.append(await _context_of(client, member.url))

@@ -31,8 +31,8 @@ from live_bridge.tools.compare.behaviour import Observations
 from live_bridge.tools.compare.metric_diff import Comparison, bounds_of, compare, floor_s, numbers, rewards
 from live_bridge.tools.traffic.load_generator import RequestResult
 from live_bridge.tools.traffic.node_lag import HostTooSlowError, NodeLag
-from live_bridge.tools.traffic.replay import LiveRun, NotedRun, members_of, processes, replay
-from live_bridge.tools.traffic.scenario import Episode, FunctionReward, RequestSpec, RunResult
+from live_bridge.tools.traffic.replay import LiveRun, members_of, processes, replay
+from live_bridge.tools.traffic.scenario import DEMAND_COLUMNS, Episode, RunResult
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.packages import version
@@ -46,7 +46,7 @@ WIDTH = 130
 
 
 def clients_note_of(*runs: LiveRun) -> str:
-    return next((run.clients_note for run in runs if isinstance(run, NotedRun) and run.clients_note), "")
+    return next((run.clients_note for run in runs if run.clients_note), "")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -140,7 +140,7 @@ def conclude(
         console.print(report.ranking(episode, live))
     folder.mkdir(parents=True, exist_ok=True)
     flagged = _report_behaviour(observed or {}, folder, console)
-    reward_note = episode.reward.note if isinstance(episode.reward, FunctionReward) else ""
+    reward_note = episode.reward_function.note if episode.reward_function else ""
     for note in filter(None, (reward_note, clients_note_of(*chain(*plays.values())))):
         console.print(note, markup=False)
     for name, mine in plays.items():
@@ -289,9 +289,9 @@ def report_content(
         "seed": episode.seed,
         "horizon_s": episode.horizon_s,
         "requests": len(episode.demand),
-        "demand": {name: [getattr(ask, name) for ask in episode.demand] for name in RequestSpec._fields},
+        "demand": {name: [getattr(ask, name) for ask in episode.demand] for name in DEMAND_COLUMNS},
         "clients_note": clients_note_of(*chain(*plays.values())),
-        "reward": episode.reward._asdict() | {"function": getattr(episode.reward, "function", None)},
+        "reward": episode.reward_settings,
         "verdict": "missed" if has_failed_audit or any(comparison.missed for comparison in found) else "within",
         "bounds": [bound._asdict() for bound in bounds_of(episode)],
         "policies": {comparison.policy: _policy(episode, comparison, plays[comparison.policy]) for comparison in found},

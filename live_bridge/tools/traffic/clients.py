@@ -14,7 +14,7 @@ import orjson
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON, Headers
 from live_bridge.tools.calibration.probe import ProbeError
-from live_bridge.tools.traffic.scenario import RequestSpec, client_of, details_of
+from live_bridge.tools.traffic.scenario import RequestSpec
 
 COMPLETIONS, CHAT = "/v1/completions", "/v1/chat/completions"
 STOP_TOKEN = 17
@@ -43,14 +43,14 @@ class OrdinaryClients:
 
     def limit_of(self, request: RequestSpec) -> int:
         """Return the limit that a request states, or 0. An engine refuses one that exceeds its context."""
-        limit = client_of(request).max_tokens
+        limit = request.client.max_tokens
         if limit and self.context_tokens:
             return min(limit, max(self.context_tokens - request.prompt_tokens, request.output_tokens))
         return limit
 
     def messages_of(self, request: RequestSpec, seed: int, chats: Chats) -> list[dict[str, str]]:
         """Draw a chat that is unique, except for the earlier turns that it shares; `chats` is changed in place."""
-        details, size = details_of(request), self.chat_size
+        details, size = request.details, self.chat_size
         turns = [turn for turn in chats.get(details.session, ()) if turn[0] <= details.shared_tokens]
         used_tokens = turns[-1][0] + size.later_turn if turns else size.first_turn
         words = max(round((request.prompt_tokens - used_tokens) / size.per_word), 1)

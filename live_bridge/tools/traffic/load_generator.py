@@ -18,16 +18,7 @@ from live_bridge.clock import Clock
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, Headers, HttpError
 from live_bridge.tools.traffic.clients import CHAT, COMPLETIONS, Chats, OrdinaryClients, api_key_of, length_fields
-from live_bridge.tools.traffic.scenario import (
-    FAILED,
-    FINISHED,
-    UNFINISHED,
-    PredictingClient,
-    RequestSpec,
-    client_of,
-    details_of,
-    with_details,
-)
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 
@@ -62,7 +53,7 @@ class RequestResult(NamedTuple):
     why: str  # reason of a failure; otherwise empty
 
     def is_in_time(self, request: RequestSpec) -> bool:
-        details = details_of(request)
+        details = request.details
         return self.latency_s <= request.slo_s and meets_token_objectives(
             self.ttft_s, self.latency_s, request.output_tokens, details.ttft_slo_s, details.tpot_slo_s
         )
@@ -129,7 +120,7 @@ def prompt_of(request: RequestSpec, seed: int, sessions: dict[int, bytes]) -> by
     sessions   the latest prompt of each conversation, changed in place
     """
     draw = random.Random(seed)  # noqa: S311 - the prompt need not be secret
-    turn = details_of(request)
+    turn = request.details
     if not turn.session:
         return bytes(draw.choices(TOKEN_IDS, k=request.prompt_tokens))
     shared = sessions.get(turn.session, b"")[: min(turn.shared_tokens, request.prompt_tokens)]
@@ -211,7 +202,7 @@ class LoadGenerator:
         return self.outcomes
 
     def _post_of(self, ask: RequestSpec, seed: int, sessions: dict[int, bytes], chats: Chats) -> _Post:
-        model, client = self._targets[ask.provider].model, client_of(ask)
+        model, client = self._targets[ask.provider].model, ask.client
         forecast = b"x-expected-output-tokens", b"%d" % ask.forecast_tokens
         if not (self._clients and client.application):
             return _Post(COMPLETIONS, [*JSON, forecast], body_of(ask, model, seed, stream=self._stream, sessions=sessions))
@@ -222,7 +213,7 @@ class LoadGenerator:
         else:
             path, prompt = CHAT, {"messages": self._clients.messages_of(ask, seed, chats)}
         headers = [*JSON, (b"authorization", f"Bearer {api_key_of(client.application)}".encode())]
-        if isinstance(client, PredictingClient):
+        if client.states_forecast:
             headers.append(forecast)
         return _Post(path, headers, _body(ask, model, prompt, length_fields(ask.output_tokens, limit), stream=self._stream))
 
@@ -257,7 +248,7 @@ class LoadGenerator:
             if (stream.begun or not self._stream) and math.isinf(self.outcomes[number].ttft_s):
                 self._note(number, ttft_s=self._clock.now() - due_s)
         self._note(number, tokens=stream.tokens)
-        if details_of(ask).session and stream.cached_tokens is not None:
+        if ask.details.session and stream.cached_tokens is not None:
             self.cache_counters["queried_tokens"][ask.provider] += ask.prompt_tokens
             self.cache_counters["hit_tokens"][ask.provider] += stream.cached_tokens
         if stream.error:
@@ -287,5 +278,4 @@ def repeated(asks: Sequence[RequestSpec], period_s: float) -> Iterator[RequestSp
     """Repeat the demand of an episode endlessly, each time `period_s` later; ends at once without demand."""
     for turn in itertools.count() if asks else ():
         for ask in asks:
-            later = ask._replace(arrival_s=ask.arrival_s + turn * period_s)
-            yield with_details(later, client_of(ask), **details_of(ask)._asdict())
+            yield ask._replace(arrival_s=ask.arrival_s + turn * period_s)

@@ -41,10 +41,7 @@ class LiveRun(NamedTuple):
     punctuality: TimerLag
     begun_s: float  # s since 1970
     audit: Audit | None = None  # of an elastic market
-
-
-class NotedRun(LiveRun):
-    clients_note: str  # why the clients were not ordinary ones; otherwise empty
+    clients_note: str = ""  # why the clients were not ordinary ones
 
 
 class Nodes:
@@ -88,7 +85,7 @@ async def replay(
     meanwhile: Callable[[Clock], Coroutine[Any, Any, None]] | None = None,
     on_done: Callable[[RequestResult], None] = lambda _: None,
     lag: NodeLag | None = None,
-) -> NotedRun:
+) -> LiveRun:
     """Send the episode's requests, and read the nodes at its horizon. `metric_diff.numbers` scores the result.
 
     meanwhile  runs beside the requests, with the episode's clock, and should end by the horizon
@@ -124,9 +121,7 @@ async def replay(
         result = result._replace(counters={**result.counters, **load.cache_counters})
     ruled = sum(state.ruled(then.actions) for then, state in zip(before, after, strict=True))
     audit = await _audit(client, urls[0]) if episode.is_elastic else None
-    live = NotedRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit)
-    live.clients_note = clients_note
-    return live
+    return LiveRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit, clients_note)
 
 
 async def _audit(client: HttpClient, url: str) -> Audit:
@@ -138,7 +133,7 @@ async def _audit(client: HttpClient, url: str) -> Audit:
 
 async def targets_of(client: HttpClient, urls: Sequence[str], places: Sequence[ProviderSpec] = ()) -> list[Target]:
     """Return URL and model for each provider's clients; no model if the nodes differ, since any may execute a request."""
-    named = [getattr(spec, "named_model", None) for spec in places]
+    named = [spec.named_model for spec in places]
     if any(named):  # by the scenario
         return [*map(Target, urls, named)]
     models = [await model_of(client, url) for url in urls]

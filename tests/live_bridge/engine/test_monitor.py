@@ -11,7 +11,7 @@ import pytest
 from live_bridge.clock import Clock
 from live_bridge.engine import monitor as monitor_module
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.speed import Served
+from live_bridge.engine.speed import Measured
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
@@ -343,5 +343,5 @@ def test_an_engine_without_metrics_is_only_asked_whether_it_is_there() -> None:
 @pytest.mark.parametrize(("end_s", "is_whole", "is_at_work"), [(0.0, True, True), (-99.0, True, False), (0.0, False, False)])
 def test_an_engine_without_metrics_is_at_work_while_it_completes_answers(end_s: float, is_whole: bool, is_at_work: bool) -> None:
     monitor = EngineMonitor(HttpClient(), "http://127.0.0.1:1", "openai", Clock(), 1.0, 5.0, [], lambda _: None)
-    monitor.served.append(Served(-100.0, end_s, 1, 1, is_whole))
+    monitor.served.append(Measured(-100.0, end_s, 1, 1, is_whole))
     assert monitor.is_at_work() == is_at_work

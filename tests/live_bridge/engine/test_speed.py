@@ -14,7 +14,7 @@ from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.learner import FILE, RELEASED_TRIAL_S, RIVAL_TRIAL_S, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.speed import Measured, Served, fit
+from live_bridge.engine.speed import Measured, fit
 from live_bridge.execution.attempt import CANCELLED, SUCCESS, Attempt
 from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.schedulers import runner_of, scheduler
@@ -30,7 +30,7 @@ def alone_s(profile: EngineProfile, prompt: int = 1000, output: int = 200) -> fl
     return forecast_alone(to_record(profile)[0], prompt, output)
 
 
-def served_by(profile: EngineProfile, at_once: float, count: int = 200, *, streamed: bool = False) -> list[Served]:
+def served_by(profile: EngineProfile, at_once: float, count: int = 200, *, streamed: bool = False) -> list[Measured]:
     """Poisson arrivals at the simulator's engine, of which about `at_once` would overlap if they did not slow each other."""
     draw, record, engine = np.random.default_rng(0), to_record(profile)[0], record_class(engine_model.ENGINE)()
     engine_model.reset_engine(engine, 0.0)
@@ -43,7 +43,9 @@ def served_by(profile: EngineProfile, at_once: float, count: int = 200, *, strea
     engine_model.advance(engine, record, requests, 1e6)
     late_s = profile.http_overhead_s
     return [
-        Served(start_s, one.finish_s + late_s, one.prompt_tokens, one.output_tokens, True, streamed * (one.first_token_s + late_s))
+        Measured(
+            start_s, one.finish_s + late_s, one.prompt_tokens, one.output_tokens, True, streamed * (one.first_token_s + late_s)
+        )
         for start_s, one in zip(starts, requests, strict=True)
     ]
 
@@ -82,14 +84,14 @@ def test_slow_readers_and_incomplete_answers_do_not_make_an_engine_slow() -> Non
     served = served_by(GUESS, 2.0)
     served[::10] = [one._replace(end_s=one.start_s + 10 * (one.end_s - one.start_s)) for one in served[::10]]
     assert alone_s(fit(GUESS, served)) == pytest.approx(alone_s(GUESS), rel=0.1)
-    assert fit(GUESS, [Served(0.0, 9.0, 5, 1, False), Served(0.0, 9.0, 5, 0, True)]) is None
+    assert fit(GUESS, [Measured(0.0, 9.0, 5, 1, False), Measured(0.0, 9.0, 5, 0, True)]) is None
 
 
 @pytest.mark.parametrize("start_s", [0.0, 210.0])
 async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path: Path, start_s: float) -> None:
     true = load_profile("h100_qwen3_8b")
 
-    async def believed_s(served: list[Served], url: str = "http://127.0.0.1:1") -> float:
+    async def believed_s(served: list[Measured], url: str = "http://127.0.0.1:1") -> float:
         runner, engine = runner_of(scheduler()), Mock(index=0, served=deque(served), executions={}, load=lambda: None)
         settings = node_settings(None, {"data_dir": str(tmp_path), "engine.url": url})
         await ProfileLearner(settings, runner, [engine], lambda: (4.2, start_s)).learn()
@@ -108,7 +110,7 @@ async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path
 async def test_a_faster_clock_does_not_make_fits_more_frequent(tmp_path: Path) -> None:
     wall_s = 0.0
     runner = Mock(clock=Clock(20.0, lambda: wall_s))
-    engine = Mock(served=deque([Served(1e4, 1e4 + 5.0, 100, 100, True)] * SETTLED), executions={}, load=lambda: None)
+    engine = Mock(served=deque([Measured(1e4, 1e4 + 5.0, 100, 100, True)] * SETTLED), executions={}, load=lambda: None)
     learner = ProfileLearner(node_settings(None, {"data_dir": str(tmp_path)}), runner, [engine], lambda: (1.0, 0.0))
     for wall_s, fits in ((0.0, 1), (SETTLED_S / 2, 1), (SETTLED_S, 2)):
         await learner.learn()
@@ -247,7 +249,7 @@ async def test_a_wait_for_a_lora_slot_does_not_make_an_engine_slow(tmp_path):
         await node.idle(20.0)
         node.deferred = 0
         node.now_s += alone_s(node.TRUE)
-        node.engine.served.append(Served(start_s, node.now_s, 1000, 200, True))
+        node.engine.served.append(Measured(start_s, node.now_s, 1000, 200, True))
         await node.idle(0.5)
     assert node.slowdown == pytest.approx(1.0, rel=0.1)
 

@@ -11,7 +11,7 @@ from live_bridge.api.market_loop import MarketLoop
 from live_bridge.config import load_terms
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
-from live_bridge.engine.speed import Served
+from live_bridge.engine.speed import Measured
 from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS, MAX_BY_MEMBER, AbandonedStarts
 from live_bridge.scheduler import events as on
@@ -107,5 +107,5 @@ def test_only_starts_in_vain_count_and_an_invited_member_locks_out_only_itself(i
         assert not guard.forbids_start("ann", now)
         guard.record(engine, "ann", now, is_invited=is_invited)
     assert guard.forbids_start("ann", 10.0) and guard.forbids_start("ben", 10.0) != is_invited
-    engine.served.append(Served(10.0, 11.0, 5, 5, is_whole=True))
+    engine.served.append(Measured(10.0, 11.0, 5, 5, is_whole=True))
     assert not guard.forbids_start("ann", 12.0)

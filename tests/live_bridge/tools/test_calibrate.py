@@ -17,7 +17,6 @@ from live_bridge.tools.calibration import load_test
 from live_bridge.tools.calibration.cli import Calibration, Plan, calibrate, profile_text, report_json, report_text
 from live_bridge.tools.calibration.probe import Timing
 from live_bridge.tools.calibration.sweep import (
-    AsyncLimits,
     Coefficients,
     Decode,
     Limits,
@@ -63,8 +62,7 @@ PLAN = Plan(share=0.6, loaded_s=45.0, held_out_s=30.0, mean_prompt=120.0, mean_o
 
 
 def profile_of(cost: Coefficients, limits: Limits) -> EngineProfile:
-    sizes = {name: getattr(limits, name) for name in ("kv_blocks", "max_num_seqs", "max_num_batched_tokens")}
-    sizes["async_scheduling"] = int(isinstance(limits, AsyncLimits))
+    sizes = {name: getattr(limits, name) for name in ("kv_blocks", "max_num_seqs", "max_num_batched_tokens", "async_scheduling")}
     return EngineProfile(**cost._asdict(), **sizes, quality=0.0, provenance="derived", error=0.0, source="a test")
 
 
@@ -113,7 +111,7 @@ def test_a_known_engine_is_found_again(cost: Coefficients) -> None:
 
 
 def test_planning_a_step_ahead_is_not_taken_for_overhead() -> None:
-    out = found(LINEAR, AsyncLimits(*LIMITS), PLAN._replace(loaded_s=15.0, held_out_s=5.0))
+    out = found(LINEAR, LIMITS._replace(async_scheduling=1), PLAN._replace(loaded_s=15.0, held_out_s=5.0))
     assert "async_scheduling: 1" in profile_text(out, 0.0, "", "")
     assert out.cost.http_overhead_s == pytest.approx(LINEAR.http_overhead_s, rel=0.2)
 

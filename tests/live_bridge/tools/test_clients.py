@@ -14,6 +14,7 @@ from live_bridge.config import load_profile
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.requests import parse_completion_request
 from live_bridge.engine.fake.server import FakeEngineServer
+from live_bridge.errors import UserError
 from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.fields import NO_LIMIT, restricted_fields
 from live_bridge.execution.request import FORECAST_HEADER, parse_request
@@ -24,14 +25,14 @@ from live_bridge.tools.cluster.local_cluster import node
 from live_bridge.tools.compare import compare_simulator
 from live_bridge.tools.traffic.clients import CHAT, ChatSize, OrdinaryClients, length_fields
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target, repeated
-from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec, client_of, with_details
+from live_bridge.tools.traffic.scenario import ClientSpec, RequestDetails, RequestSpec
 from tests.live_bridge.episodes import episode
 from tests.live_bridge.serving import serving
 from tests.live_bridge.tools.helpers import config_of, experiment, known_gains
 
 
 def request(output=30, limit=0, prompt=50, application=1, **details):
-    return with_details(RequestSpec(0.0, 0, prompt, output, 7, 60.0, tier=1), ClientSpec(application, limit), **details)
+    return RequestSpec(0.0, 0, prompt, output, 7, 60.0, 1, RequestDetails(**details), ClientSpec(application, limit))
 
 
 @asynccontextmanager
@@ -89,7 +90,7 @@ def test_a_chat_shares_its_earlier_turns():
 
 
 def test_repeated_demand_keeps_its_clients():
-    assert client_of(next(repeated([request(limit=99)], 1.0))) == (1, 99)
+    assert next(repeated([request(limit=99)], 1.0)).client == ClientSpec(1, 99)
 
 
 @pytest.mark.parametrize(
@@ -109,7 +110,7 @@ async def test_an_engine_is_asked_whether_it_can_serve_ordinary_clients(tmp_path
 def test_peers_take_the_requests_of_a_workload_without_a_limit(tmp_path):
     config = config_of([], "--nodes=2", "env.horizon_s=60", "env.workloads.batch.sends_max_tokens=false")
     played = config.simulate([])
-    assert len({client_of(one) for one in played.demand}) == 2 and played.has_unlimited_requests
+    assert len({one.client for one in played.demand}) == 2 and played.has_unlimited_requests
     assert not played.without_clients().has_unlimited_requests
     member = cluster_config.write_node_configs(config, played, "paper", tmp_path)[0]
     allowed = node_settings(Path(member.words[-1]), {}).peers.allowed_fields
@@ -128,7 +129,7 @@ def test_simulated_providers_forecast_as_nodes_do_unless_the_user_chooses(tmp_pa
 
 
 @pytest.mark.parametrize("is_new", [False, True])
-async def test_a_stored_check_keeps_its_requests_and_forecasts(tmp_path, monkeypatch, is_new):
+async def test_a_stored_check_gets_more_episodes_only_if_it_began_with_ordinary_clients(tmp_path, monkeypatch, is_new):
     calibration = {"drift": 0.0, "start_s": [60.0]} | ({ORDINARY_CLIENTS: True} if is_new else {})
     play = AsyncMock(side_effect=InterruptedError)
     monkeypatch.setattr(Steps, "_calibrate", AsyncMock(return_value=calibration))
@@ -137,10 +138,9 @@ async def test_a_stored_check_keeps_its_requests_and_forecasts(tmp_path, monkeyp
     monkeypatch.setattr(sizing, "simulate", known_gains)
     monkeypatch.setattr(compare_simulator, "simulate_observed", lambda *_: (episode({"p": []}, [request()]), {"p": None}))
     monkeypatch.setattr(compare_simulator, "play", play)
-    with pytest.raises(InterruptedError):
+    with pytest.raises(InterruptedError) if is_new else pytest.raises(UserError, match="--out: .* name a new folder"):
         await Steps(experiment(tmp_path), None).run()
-    config, played, *_ = play.call_args.args
-    assert ("env.size_estimator=true" in config.scenario) == bool(client_of(played.demand[0]).application) == is_new
+    assert play.called == is_new
 
 
 @pytest.mark.parametrize(
@@ -159,6 +159,6 @@ async def test_nodes_get_the_forecasts_of_a_predictor_that_the_user_has_chosen(t
     file = tmp_path / "own.yaml"
     file.write_text(yaml.safe_dump({"defaults": ["tiny"]} | in_file))
     first = config_of([], f"--scenario={file}", "market=paper", *settings).simulate([]).demand[0]
-    asked = with_details(request(), client_of(first))
+    asked = request()._replace(client=first.client)
     [sent] = await send([asked], OrdinaryClients())
     assert sent.header(FORECAST_HEADER) == (b"7" if has_predictor else None) and sent.header(b"authorization")

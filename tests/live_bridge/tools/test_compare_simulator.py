@@ -22,7 +22,7 @@ from live_bridge.tools.compare.metric_diff import BOUNDS, compare
 from live_bridge.tools.traffic import node_lag
 from live_bridge.tools.traffic.load_generator import RequestResult, TimerLag
 from live_bridge.tools.traffic.replay import run_result
-from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
 from tests.live_bridge.tools.processes import ROOT, STUB_MARKET, marked
 from wwwserve.agents.evaluation.metrics import met_objectives
@@ -347,7 +347,7 @@ def test_paced_engines_get_the_slowdown_and_the_conversations_of_the_scenario(tm
     members = cluster_config.write_node_configs(config, drawn, "paper", tmp_path)
     first, second = (node_settings(Path(member.words[-1]), {}).engine for member in members)
     assert first.url != second.url and first.paced_slowdown == second.paced_slowdown == 2.0
-    assert drawn.has_sessions and any(details_of(request).shared_tokens for request in drawn.demand)
+    assert drawn.has_sessions and any(request.details.shared_tokens for request in drawn.demand)
 
 
 @pytest.mark.parametrize("streams", [True, False])

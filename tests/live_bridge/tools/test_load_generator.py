@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.traffic.load_generator import LoadGenerator, RequestResult, Stream, Target, body_of, prompt_of, repeated
-from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, with_details
+from live_bridge.tools.traffic.scenario import FAILED, FINISHED, UNFINISHED, RequestDetails, RequestSpec
 from tests.live_bridge.engine.virtual_clock import run
 from tests.live_bridge.stub_engine import SSE, Script, StubEngine, event, usage, whole
 
@@ -252,7 +252,7 @@ def test_no_two_prompts_are_alike_and_each_is_the_same_next_time() -> None:
 
 def test_a_turn_shares_a_prefix_only_with_its_own_session() -> None:
     def turn(session: int, prompt: int, shared: int) -> RequestSpec:
-        return with_details(ask()._replace(prompt_tokens=prompt), session=session, shared_tokens=shared)
+        return ask()._replace(prompt_tokens=prompt, details=RequestDetails(session, shared))
 
     demand = islice(repeated([turn(1, 40, 0), turn(2, 40, 0), turn(1, 60, 30), turn(1, 50, 60)], 10.0), 5)
     sessions: dict[int, bytes] = {}

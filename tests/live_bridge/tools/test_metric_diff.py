@@ -20,7 +20,7 @@ from live_bridge.tools.compare.metric_diff import (
     floor_s,
     makespan_s,
 )
-from live_bridge.tools.traffic.scenario import FAILED, UNFINISHED, RunResult, with_details
+from live_bridge.tools.traffic.scenario import FAILED, UNFINISHED, RequestDetails, RunResult
 from tests.live_bridge.episodes import HORIZON_S, asks, episode, result
 from wwwserve.agents.evaluation.metrics import METRICS, measure
 
@@ -40,7 +40,7 @@ def line(found: Comparison, metric: str) -> MetricDiff:
 
 @pytest.mark.parametrize(("queried", "expected"), [(100, [(0.4, 0.2)]), (0, [])])
 def test_cache_hits_are_compared_if_the_engines_report_them(queried: int, expected: list[tuple[float, float]]) -> None:
-    turns = [with_details(request, session=1, shared_tokens=10) for request in DEMAND]
+    turns = [request._replace(details=RequestDetails(session=1, shared_tokens=10)) for request in DEMAND]
     simulated, live = (
         result(turns, counters={"duels_won": [0], "queried_tokens": [tokens], "hit_tokens": [20]}) for tokens in (50, queried)
     )

@@ -10,11 +10,11 @@ from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
 from live_bridge.tools.traffic.clients import CHAT, OrdinaryClients
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
-from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec, with_details
+from live_bridge.tools.traffic.scenario import ClientSpec, RequestSpec
 
 PROMPT = 60
 DEMAND = [
-    with_details(RequestSpec(0.0, 0, PROMPT, output, 1, 60.0, tier=1), ClientSpec(1, limit))
+    RequestSpec(0.0, 0, PROMPT, output, 1, 60.0, tier=1, client=ClientSpec(1, limit))
     for output, limit in product((1, 2, 39, 40), (0, 40, 10**6))
 ]
 

@@ -18,7 +18,7 @@ from live_bridge.ledger.client import read_json
 from live_bridge.tools.cluster.local_cluster import LocalCluster, node, reserve_ports
 from live_bridge.tools.cluster.real_engines import choose_clients
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
-from live_bridge.tools.traffic.scenario import FINISHED, RequestSpec, with_details
+from live_bridge.tools.traffic.scenario import FINISHED, RequestDetails, RequestSpec
 from tests.live_bridge.episodes import episode
 from tests.live_bridge.vllm.ordinary_clients import DEMAND, assert_exact_lengths
 from tests.live_bridge.vllm.servers import PATIENCE_S, PYTHON, reason_to_skip
@@ -56,8 +56,8 @@ def test_a_node_serves_from_paced_vllm(tmp_path: Path) -> None:
         async with HttpClient() as client, LocalCluster(client, ready_s=PATIENCE_S, stop_s=20.0) as cluster:
             await cluster.start_network([member])
             turns = (
-                with_details(request(320, 200), session=1),
-                with_details(request(400, 2, arrival_s=2.0), session=1, shared_tokens=320),
+                request(320, 200)._replace(details=RequestDetails(session=1)),
+                request(400, 2, arrival_s=2.0)._replace(details=RequestDetails(session=1, shared_tokens=320)),
             )
             load = await send(client, member.url, *turns)
             assert load.cache_counters == {"queried_tokens": [720], "hit_tokens": [320]}
