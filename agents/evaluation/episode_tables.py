@@ -104,7 +104,7 @@ def _requests(log: np.ndarray, horizon_s: float) -> Columns:
         "executor": np.where(has_left, -1, log["executor"]),
     }
     names = log.dtype.names or ()
-    added = names[names.index("value") + 1 :]  # scripts read by position, so the fields since 0.13.0 follow the derived columns
+    added = names[names.index("value") + 1 :]  # scripts read by position, so further fields follow the derived columns
     return {name: column for name, column in columns.items() if name not in added} | {name: columns[name] for name in added}
 
 

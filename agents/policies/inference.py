@@ -153,7 +153,7 @@ class OnnxPolicy(Sampling):
         return self.__dict__ | {"_session": None, "_latest": None}
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
-        self.__dict__.update({"observation_version": 2, "_size": OBSERVATION_SIZE, "_stride": 1, "_ceiling": CEILING} | attributes)
+        self.__dict__.update(attributes)
         self._session = _open(self.folder / POLICY_FILE, self.card, self._model, self.flat)
 
     @property

@@ -72,10 +72,6 @@ class InputDrift:
         self.values = np.zeros(self._share.shape)
         """The latest value of each row and name that was far outside."""
 
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
-        self._was_idle = np.zeros(len(attributes["values"]), bool)  # which older pickles lack
-        self.__dict__.update(attributes)
-
     def record(self, observations: np.ndarray, span_s: float) -> None:
         """Take observations of shape (rows, entries), `span_s` after the previous ones."""
         is_idle = ~has_demand(observations)

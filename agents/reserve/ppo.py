@@ -1,7 +1,6 @@
 """PPO of Stable-Baselines3 sizes the reserve: a step is a minute of one market."""
 
 import math
-import time
 from typing import Any, Unpack
 
 import numpy as np
@@ -107,7 +106,6 @@ class _Rollouts(LoopCallback):
     def _on_rollout_start(self) -> None:
         """Anneal the noise: it starts engines, so a network that relied on it would keep too few without."""
         super()._on_rollout_start()
-        self._begun_s = time.monotonic()
         first, last = self._settings.noise
         self.model.policy.log_std.data.fill_(math.log(first + (last - first) * self.num_timesteps / self._settings.steps))
         self._env.reserve = _reserve_of(self.model, self._env.reserve.rule)
@@ -118,11 +116,7 @@ class _Rollouts(LoopCallback):
         buffer.advantages *= np.repeat(self._settings.market_weights, COPIES)
 
     def _figures(self) -> dict[str, float]:
-        """Add the names under which release 0.8.0 logged reward and speed."""
-        buffer = self.model.rollout_buffer
-        figures = learner_figures(self.model, self.logger.name_to_value["train/explained_variance"])
-        rate = buffer.rewards.size / (time.monotonic() - self._begun_s)
-        return figures | {"train/reward": float(buffer.rewards.mean()), "train/steps_per_s": rate}
+        return learner_figures(self.model, self.logger.name_to_value["train/explained_variance"])
 
 
 def learn(

@@ -804,18 +804,12 @@ def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sal
 
 
 def _revive(
-    made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction] | None = None, supervisor: Any = None
+    made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction], supervisor: Any
 ) -> BatchedMarket:
     """Make a batch from its arguments and its tables."""
     batch = BatchedMarket(**made_of)
     batch._write_tables(batch._fitted(state, {}))  # noqa: SLF001 - of this module
-    batch._set_quotes(quotes or {})  # noqa: SLF001
-    batch._installed = frozenset(quotes or ())  # noqa: SLF001 - older pickles do not say
-    batch._own_quotes = dict(quotes or {})  # noqa: SLF001 - nor this
-    batch._own_paper_rules[:] = state["node"]["paper_rules"].reshape(batch.networks, -1)  # noqa: SLF001
-    if batch._is_held.any():  # noqa: SLF001 - in an older pickle, by `always_on`
-        batch._own_is_held[:] = batch._is_held  # noqa: SLF001
-        batch._hold_check = batch._own_hold_check = pkgutil.resolve_name(_ALWAYS_ON_CHECK)()  # noqa: SLF001
+    batch._set_quotes(quotes)  # noqa: SLF001
     batch.supervisor = supervisor
     batch.needs_seed = True
     return batch

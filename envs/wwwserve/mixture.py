@@ -69,8 +69,3 @@ def markets_of(batch: TrainingBatch | None) -> Sequence[BatchedMarket]:
     if isinstance(batch, Mixture):
         return batch.batches
     return [batch] if isinstance(batch, BatchedMarket) else []
-
-
-def copies_of(batch: TrainingBatch | None) -> int:
-    """A user's batch that was written for release 0.1.0 has no `copies`."""
-    return getattr(batch, "copies", 1)

@@ -85,7 +85,7 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         _INSTANCES.add(self)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        super().__setstate__({"_first_networks": {}} | state)
+        super().__setstate__(state)
         self.diverge_if_unseeded()
         _INSTANCES.add(self)
 

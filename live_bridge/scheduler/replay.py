@@ -24,26 +24,24 @@ from live_bridge.scheduler.demand_refunds import (
     ShapeAccount,
 )
 from live_bridge.scheduler.duels import Duels
-from live_bridge.scheduler.early_states import upgrade_scheduler
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
 from live_bridge.scheduler.hosting import Hosting
+from live_bridge.scheduler.migrations import MIGRATIONS, STATE_REVISION
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of, standby_for
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.routing import MarketRouter, PeerOnlyRouter
 from live_bridge.scheduler.state_machine import Scheduler
-from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable
+from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.policy import LoadedPolicy
-from wwwserve.market.autoscaler.reserve_state import Bills
 from wwwserve.market.autoscaler.state import FleetState
-from wwwserve.market.jit import dtype_of
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.tables import World, clear_fields
+from wwwserve.market.tables import World
 
 FORMAT = 9
 STATE = (
@@ -53,95 +51,6 @@ STATE = (
     *(DemandRefunds, FleetAccount, OriginAccount, ShapeAccount, SampleWeights, Charge, Shape),
 )
 """Classes in the state of a scheduler, besides records."""
-
-
-def _move_into_parts(scheduler: Scheduler) -> None:
-    """Up to 0.10.0, the scheduler held the state of all its parts. Earlier releases lack some of the attributes."""
-    scheduler.autoscaler = scheduler.guard
-    scheduler.own_engines = scheduler.providers
-    _name_parts_in_placement(scheduler)
-    slots = scheduler.slots
-    scheduler.create_parts()
-    scheduler.slots.update(slots)
-    moves = {
-        scheduler.requests: {"_ids": "ids", "_limits": "max_tokens", "_patient": "patient", "_renew_s": "renew_s"},
-        scheduler.market_router: {"_shares": "shares", "_deferred_shares": "deferred_shares", "_answer_tokens": "answer_tokens"},
-        scheduler.peer_router: {"_only_at": "candidates", "_quoted": "quoted", "_accepted_s": "accepted_s"},
-        scheduler.hosting: {"_income": "income"},
-        scheduler.duels: {"_duels": "ids"},
-    }
-    for part, names in moves.items():
-        for old, new in names.items():
-            if old in vars(scheduler):
-                setattr(part, new, vars(scheduler).pop(old))
-
-
-def _add_make_or_buy(scheduler: Scheduler) -> None:
-    scheduler.autoscaler.limits.make_or_buy = False
-    for engine in scheduler.engines:
-        clear_fields(engine.node, dtype_of(Bills))
-
-
-def _add_learned_quotes(scheduler: Scheduler) -> None:
-    scheduler.world.quoter[SELF].is_learned = 0
-    for request in scheduler.world.request:
-        request.wants_formula = 0
-    for reputation in scheduler.world.reputation:
-        reputation.uses_formula = 0
-
-
-def _name_parts_in_placement(scheduler: Scheduler) -> None:
-    scheduler.placement.own_engines = scheduler.own_engines
-    scheduler.placement.autoscaler = scheduler.autoscaler
-
-
-def _add_measured_load(scheduler: Scheduler) -> None:
-    scheduler.autoscaler.limits.starts_warm = False
-    scheduler.requests.priced_prompts = {}
-    scheduler.own_engines.uses_formula = False
-    for engine in scheduler.engines:
-        engine.queue_inside = 0
-        engine.node.hit_share = 0.0
-        engine.unknown_until_s = 0.0
-
-
-def _add_never_forwards(scheduler: Scheduler) -> None:
-    scheduler.autoscaler.limits.never_forwards = False
-    for engine in scheduler.engines:
-        engine.never_forwards = False
-
-
-def _add_handover_and_refunds(scheduler: Scheduler) -> None:
-    scheduler.requests.refunds = DemandRefunds()
-    scheduler.requests.uncounted = {}
-    scheduler.autoscaler.limits.as_trained = scheduler.autoscaler.limits.formula_inside = False
-    for engine in scheduler.engines:
-        engine.node.as_trained = engine.node.formula_inside = engine.node.handed_over = engine.node.is_outside = 0
-        engine.has_standby_levels = engine.is_switched_by_standby = False
-
-
-def _add_price_check(scheduler: Scheduler) -> None:
-    scheduler.autoscaler.limits.checks_prices = False
-    for engine in scheduler.engines:
-        engine.node.checks_prices = 0
-    for request in scheduler.world.request:
-        request.undiscounted = [0.0] * len(request.ask)
-        request.own_price = 0.0
-
-
-MIGRATIONS = {
-    1: upgrade_scheduler,
-    2: _move_into_parts,
-    3: _add_make_or_buy,
-    4: _add_learned_quotes,
-    5: _name_parts_in_placement,
-    6: _add_measured_load,
-    7: _add_never_forwards,
-    8: _add_handover_and_refunds,
-    9: _add_price_check,
-}
-"""The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
-STATE_REVISION = max(MIGRATIONS)
 
 
 class ReplayResult(NamedTuple):

@@ -15,6 +15,7 @@ class FakeBatch:
     """Providers with targets that a multiplicative generator moves."""
 
     autoreset = True
+    copies = 1
 
     def __init__(
         self,

@@ -45,7 +45,6 @@ EXAMPLES = {
 }
 """What stands for the placeholders of matching commands."""
 SMALLEST = {
-    r"autoscaling": "--seconds 20 --repetitions 1",
     r"collusion": "--sellers 2 --runs 0 --seeds 2 --decisions 512 --episodes 2",
     r"compare_training": "seeds=[0,1] steps=4000 episodes=2",
     r"elastic tune": "--trials 1",

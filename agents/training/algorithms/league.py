@@ -18,7 +18,7 @@ from wwwserve.agents.training.config.settings import LeagueSettings
 from wwwserve.agents.training.markets.opponents import NOBODY, Seating
 from wwwserve.agents.training.nn.levels import sample_action
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs.mixture import TrainingBatch, copies_of
+from wwwserve.envs.mixture import TrainingBatch
 from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import Kind
 
@@ -72,7 +72,7 @@ class League(Seating):
 
         anew   (networks,) bool
         """
-        copies = copies_of(self.market)
+        copies = self.market.copies
         for first in np.flatnonzero(anew)[::copies].tolist():
             alike = list(range(first, first + copies))
             online = torch.from_numpy(np.flatnonzero(self.market.observations[first, :, AT.online]))

@@ -25,7 +25,7 @@ from wwwserve.agents.training.nn.tanh import ACTIVATIONS
 from wwwserve.agents.training.nn.view import View, check_own_network
 from wwwserve.agents.training.nn.whitening import whitened
 from wwwserve.agents.training.reporting.tracker import Tracker
-from wwwserve.envs.mixture import TrainingBatch, copies_of
+from wwwserve.envs.mixture import TrainingBatch
 from wwwserve.market.observation import AT, OBSERVATION_SIZE, mask_size
 
 SLOWEST = 0.05
@@ -259,7 +259,7 @@ class MappoAlgorithm:
         explained = float(1 - gain[own].var() / returns[own].var().clamp(min=1e-12))
         critic.update_popart(returns[own])
         refine = partial(refined, peer_weight=self.settings.peer_weight, balance=self.settings.balance)
-        gain = torch.from_numpy(refine(gain.numpy(), own.numpy(), copies_of(self.market)))
+        gain = torch.from_numpy(refine(gain.numpy(), own.numpy(), self.market.copies))
         advantage = (gain - gain[own].mean()) / (gain[own].std() + 1e-8)
         columns = (*rollout[:4], advantage, critic.scaled(returns), own)
         return Batches(*(column.flatten(0, 1) for column in columns)), explained

@@ -38,7 +38,7 @@ from wwwserve.agents.training.nn.view import View, check_own_network
 from wwwserve.agents.training.nn.whitening import whitened
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.conf import ConfigError, import_named
-from wwwserve.envs.mixture import Mixture, TrainingBatch, copies_of, markets_of
+from wwwserve.envs.mixture import Mixture, TrainingBatch, markets_of
 from wwwserve.envs.sb3 import MarketVecEnv
 from wwwserve.market.observation import AT
 
@@ -139,7 +139,7 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         balance_scenarios=settings.balance_scenarios,
         bounds=batch.bounds if isinstance(batch, Mixture) else (),
     )
-    layout: dict[str, Any] = {"networks": batch.networks if batch else 1, "copies": copies_of(batch), "refine": refine}
+    layout: dict[str, Any] = {"networks": batch.networks if batch else 1, "copies": batch.copies if batch else 1, "refine": refine}
     network = {
         "net_arch": list(settings.hidden),
         "activation_fn": ACTIVATIONS[settings.activation],

@@ -44,10 +44,6 @@ class Renderer:
         """Leave the terminal to the original: a copy opens a display of its own."""
         return self.__dict__ | {"_live": None}
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        self._rewards = np.zeros(state["_due"].shape[1])  # which older pickles lack
-        self.__dict__.update(state)
-
     def restart(self) -> None:
         self._due[:] = 0.0
         self._rewards[:] = 0.0

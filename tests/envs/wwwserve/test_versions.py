@@ -376,17 +376,6 @@ def test_policies_served_as_trained_and_logs_of_replicas_play_as_in_0_14_0(file,
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
 
 
-@pytest.mark.long
-@pytest.mark.usefixtures("data_of_0_14_0")
-def test_a_pickled_run_and_policy_play_as_in_0_14_0():
-    objects = pickle.loads(Path("objects.pickle").read_bytes())
-    run = objects["run"]
-    assert isinstance(run, wwwserve.RunConfig)
-    assert (run.seed, run.agents.name, run.agents.steps, tuple(run.agents.hidden)) == (14, "mappo", 12345, (24,))
-    episode = Episode(arguments={"scenario": run.env, "market": run.market}, seed=7, policy=objects["policy"])
-    assert digest_and_sums(episode) == ("89bfaca7ff10ad9f", pytest.approx([736.45, 420.75, 8852.79], abs=0.05))
-
-
 ADVISED_MAKE_OR_BUY = AS_TRAINED | {"env.limits.target_attainment": 0.95, "env.limits.make_or_buy": "advised"}
 EXPENSIVE_PEERS = dict.fromkeys((2, 3), "constant:4-0-4-4")
 DIGESTS_OF_0_15_0 = [
@@ -425,14 +414,11 @@ def test_flat_actions_and_the_advised_limit_play_as_in_0_15_0(file, overrides, s
     assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
 
 
-@pytest.mark.parametrize("file", ["state.pickle", "env.pickle"])
 @pytest.mark.long
 @pytest.mark.usefixtures("data_of_0_15_0")
-def test_a_saved_episode_continues_with_its_quote_and_handover_as_in_0_15_0(file):
-    env = saved = pickle.loads(Path(file).read_bytes())
-    if file == "state.pickle":
-        env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="steady.yaml", market="terms.yaml", overrides=AS_TRAINED)
-        env.restore(saved)
+def test_a_saved_episode_continues_with_its_quote_and_handover_as_in_0_15_0():
+    env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="steady.yaml", market="terms.yaml", overrides=AS_TRAINED)
+    env.restore(pickle.loads(Path("state.pickle").read_bytes()))
     assert digest_of_steps(env, drawn_actions(env)) == ("281faaf736c5219b", pytest.approx([2006.08, 964.1, 3744.77], abs=0.05))
 
 
@@ -449,10 +435,8 @@ DIGESTS_OF_0_16_0 = [
     ("steady.yaml", AS_TRAINED | OWN_TARGET, 2, "ppo_router", "c1e3e7931df87e05", [2711.95, 1374.26, 7356.19]),
     (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "bc86afb1201228c3", [189.56, 126.16, 27321.09]),
 ]
-CONTINUED_OF_0_16_0 = {  # the rest of the saved episode, and the next one
-    "state.pickle": [("85181d4a21c8fdf8", [1221.21, 589.96, 3466.64]), ("cfc85e003737e15a", [1711.58, 871.49, 6762.77])],
-    "env.pickle": [("425e71af4f579ff9", [1390.41, 679.27, 3390.93]), ("65a9a41ce5112e73", [2732.22, 1406.05, 6745.8])],
-}
+CONTINUED_OF_0_16_0 = [("85181d4a21c8fdf8", [1221.21, 589.96, 3466.64]), ("cfc85e003737e15a", [1711.58, 871.49, 6762.77])]
+"""The rest of the saved episode, and the next one."""
 
 
 @pytest.fixture
@@ -471,17 +455,14 @@ def test_buyers_with_and_without_the_price_check_play_as_in_0_16_0(file, overrid
     assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
 
 
-@pytest.mark.parametrize(("file", "next_seed"), [("state.pickle", None), ("env.pickle", 7)])
 @pytest.mark.long
 @pytest.mark.usefixtures("data_of_0_16_0")
-def test_a_saved_episode_and_the_next_one_have_the_holds_and_handover_of_0_16_0(file, next_seed):
-    env = saved = pickle.loads(Path(file).read_bytes())
-    if file == "state.pickle":
-        env = wwwserve.market_v4.parallel_env("town.yaml", market="terms.yaml", overrides=OWN_TARGET | CHECKED)
-        env.restore(saved)
-    for digest, sums in CONTINUED_OF_0_16_0[file]:
+def test_a_saved_episode_and_the_next_one_have_the_holds_and_handover_of_0_16_0():
+    env = wwwserve.market_v4.parallel_env("town.yaml", market="terms.yaml", overrides=OWN_TARGET | CHECKED)
+    env.restore(pickle.loads(Path("state.pickle").read_bytes()))
+    for digest, sums in CONTINUED_OF_0_16_0:
         assert digest_of_steps(env, drawn_actions(env)) == (digest, pytest.approx(sums, abs=0.05))
-        env.reset(seed=next_seed)
+        env.reset()
 
 
 def test_every_id_is_pinned() -> None:

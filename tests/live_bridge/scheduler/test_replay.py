@@ -25,8 +25,9 @@ from live_bridge.ledger.chain import from_json
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import to_json
+from live_bridge.scheduler.migrations import STATE_REVISION
 from live_bridge.scheduler.policy_runner import PolicyRunner, ask, load_policy
-from live_bridge.scheduler.replay import FORMAT, STATE, STATE_REVISION, dump, header, load, replay
+from live_bridge.scheduler.replay import FORMAT, STATE, dump, header, load, replay
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge import policies
 from tests.live_bridge.real_nodes import Engine, RunningNodes, running_nodes, whole
