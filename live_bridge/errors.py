@@ -7,6 +7,10 @@ def without_invites(text: str) -> str:
     return re.sub(r"wws1_[\w-]+", "[invite token]", text)
 
 
+TOO_OLD = "runs release 0.10.0 or older, which this network does not support; upgrade it"
+"""Follows the name of a node that is refused."""
+
+
 class UserError(Exception):
     """A problem outside the program: a port is taken, an engine does not answer, a file is damaged."""
 

@@ -25,10 +25,6 @@ env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="tiny")
 env.reset(seed=1)
 while env.agents:
     env.step({{agent: env.action_space(agent).sample() for agent in env.agents}})
-import live_bridge.tools.scenario, wwwserve.agents.training.settings  # former paths
-import hydra, wwwserve.conf
-with hydra.initialize_config_dir(str(wwwserve.conf.FOLDER), version_base="1.3"):
-    assert hydra.compose("evaluate", ["env=paper-1"]).env.name == "paper-1"  # from a subfolder
 print(wwwserve.__file__)
 """
 Q_NETWORK = """

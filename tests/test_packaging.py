@@ -67,12 +67,22 @@ def test_a_wheel_holds_all_packages_with_their_data_and_the_licence(wheel: zipfi
     expected = {
         path.relative_to(source).as_posix() for path in files if path.suffix in {".py", ".yaml", ".csv", ".html", ".onnx", ".npz"}
     }
-    found = {name for name in wheel.namelist() if ".dist-info/" not in name} - {
-        "wwwserve.pth",
-        "hydra_plugins/wwwserve_subfolders.py",
-    }
+    found = {name for name in wheel.namelist() if ".dist-info/" not in name}
     assert found == expected
     assert any(name.endswith("licenses/LICENSE") for name in wheel.namelist())
+
+
+def test_a_wheel_adds_nothing_to_the_start_of_other_programs(wheel: zipfile.ZipFile) -> None:
+    """Python runs a .pth file or a sitecustomize.py beside the packages, and Hydra and pytest load plugins."""
+    tops = {name.partition("/")[0] for name in wheel.namelist()}
+    [metadata] = tops - OURS
+    assert metadata.endswith(".dist-info")
+    assert re.findall(r"^\[(.+)\]", wheel.read(f"{metadata}/entry_points.txt").decode(), re.MULTILINE) == ["console_scripts"]
+
+
+def test_an_import_installs_no_import_hook() -> None:
+    program = "import sys; hooks = [*sys.meta_path]; import live_bridge, wwwserve; sys.exit(sys.meta_path != hooks)"
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 @pytest.mark.parametrize("wheel", ["node"], indirect=True)
@@ -88,7 +98,6 @@ for name in sys.argv[2].split():
 from live_bridge import cli
 for job in cli.JOBS.values():
     import_module(job.module)
-assert import_module("live_bridge.tools.scenario") is import_module("live_bridge.tools.traffic.scenario")  # a former path
 from wwwserve.agents.evaluation import record_episode
 from wwwserve.agents.policies.policy import load
 load("ppo_wwwserve")
@@ -116,9 +125,15 @@ def test_what_is_imported_is_asked_for_and_nothing_else() -> None:
 
 def test_tests_and_benchmarks_find_what_they_import_in_the_dev_extra() -> None:
     tests = {path.stem.replace("_", "-") for path in (ROOT / "tests").rglob("*.py")}
-    former = {"agents", "conf", "envs", "market", "train"}
-    used = imported("tests", "benchmarks") - tests - former - {"tests", "benchmarks", "docs", "examples"}
-    elsewhere = {"packaging", "anthropic", "gguf", "langchain-openai", "llm"}  # pytest's, and what `make clients` installs
+    used = imported("tests", "benchmarks") - tests - {"tests", "benchmarks", "docs", "examples"}
+    elsewhere = {
+        "packaging",
+        "agents",
+        "anthropic",
+        "gguf",
+        "langchain-openai",
+        "llm",
+    }  # pytest's, and what `make clients` installs
     elsewhere |= {"tokenizers", "transformers"}  # in the environment of vLLM
     brought = {"llvmlite", "griffe", "jinja2"}  # by numba and mkdocstrings
     assert used - ranges(WHOLE, *WHOLE["optional-dependencies"]).keys() - brought - elsewhere == set()

@@ -87,7 +87,7 @@ class DuelCoordinator:
         assignment = await copy.next_assignment()
         if not isinstance(assignment, Peer):
             return "failed"
-        return await self._delegation_client.execute(copy, sink, (assignment.id,))
+        return await self._delegation_client.execute(copy, sink, assignment.id)
 
     def _ended(self, copy: InFlightRequest, run: "asyncio.Task[str]") -> None:
         """Handle the end of a duplicate, which may have been cancelled before it started."""

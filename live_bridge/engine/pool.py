@@ -106,7 +106,7 @@ class EnginePool:
         longest = max(fits.values())
         return tuple(index for index, tokens in fits.items() if tokens == longest)
 
-    def pick(self, body: bytes = b"", *, model: str = "") -> EngineMonitor:
+    def pick(self, *, model: str = "") -> EngineMonitor:
         """Return the idlest engine with a model, for what needs no scheduler: a page, or a question of the node itself."""
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
         return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.is_suspect, engine.in_flight))

@@ -23,7 +23,7 @@ from live_bridge.execution.request import (
 
 NO_LIMIT = "no_max_tokens"
 OTHER_ROUTE = "other_route"
-"""Names a route outside PATHS, so that nodes of release 0.3.0 decline the offer: they would refuse the work."""
+"""Names a route outside PATHS. Every seller allows it, and refuses work on such a route if the offer did not name it."""
 UNPAID_TOKENS = "unpaid_tokens"
 """Names work with tokens that its buyer would not pay for."""
 WEB_SEARCH = "web_search"

@@ -120,7 +120,7 @@ class LedgerClient:
         return rate
 
     async def accounts(self) -> dict[str, Balances]:
-        """See Ledger. Only changes cross the network, unless the ledger is of release 0.1.0.
+        """See Ledger. Only changes cross the network.
 
         errors   StoreError
         """
@@ -283,8 +283,8 @@ async def read_entries(client: HttpClient, url: str, first: int, limit: int) -> 
 
 
 async def read_signed_by(client: HttpClient, url: str, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
-    """See Store.signed_by. A ledger up to release 0.7.0 ignores `signer`, so `from` makes it return nothing."""
-    query = f"signer={signer}&sequence={sequence}&limit={limit}&from={2**62}"
+    """See Store.signed_by."""
+    query = f"signer={signer}&sequence={sequence}&limit={limit}"
     return [from_json(entry) for entry in (await read_json(client, "GET", f"{url}{PREFIX}entries?{query}", b""))["entries"]]
 
 

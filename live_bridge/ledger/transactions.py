@@ -183,7 +183,7 @@ class Clear:
 
 Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel | Line | Confirm | Payout | Clear
 CREDIT_KINDS = "line", "confirm", "payout"
-"""Releases up to 0.7.0 cannot read these, and 0.8.0 no payout. They enter the journal only if they are accepted."""
+"""These enter the journal only if they are accepted."""
 KINDS: dict[str, type[Terms]] = {kind.__name__.lower(): kind for kind in get_args(Terms)}
 _SIGNED: dict[str, type[Delivery | Deadline | Voucher]] = {"delivery": Delivery, "deadline": Deadline, "voucher": Voucher}
 """Parts with a signature of their own."""

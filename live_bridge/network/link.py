@@ -19,7 +19,7 @@ HEADER = struct.Struct(">QBI")
 """Stream, kind of frame, and bytes of its payload. The caller's streams have odd numbers."""
 OPEN, DATA, CREDIT, CLOSE, RETIRE, CLAIM, OBJECTION = range(7)
 _NO_STREAM = 2**64 - 1
-"""The number in the last three kinds. Older nodes ignore frames of streams that they do not know."""
+"""The number in the last three kinds. No stream has it."""
 HTTP = "http"
 """Target of a stream to the member's own server. The id of a third member asks for a tunnel to it."""
 WINDOW, TUNNEL_WINDOW = 512 << 10, 4 << 20

@@ -212,7 +212,7 @@ class Network:
         """Ask the keeper to remove this node, and close all links; return what the keeper knows."""
         mesh = self._mesh
         if mesh.link_to(mesh.roster.keeper):
-            with suppress(OSError, ChainError):  # the latter from release 0.10.0 or older
+            with suppress(OSError, ChainError):  # the latter if the keeper refuses
                 async with asyncio.timeout(_LEAVE_S):
                     with suppress(OSError):  # the removal can overtake the reply
                         await read_json(self._client, "POST", KEEPER + LEAVE, b"{}")

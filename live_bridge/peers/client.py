@@ -196,7 +196,7 @@ class PeerUnavailableError(OSError):
 
 
 class _UnsignedError(PeerUnavailableError):
-    """An answer without the peer's signature, such as the 404 of an earlier version."""
+    """An answer without the peer's signature, such as the 404 for a route that it lacks."""
 
     def __init__(self, text: str, status: int) -> None:
         super().__init__(text)

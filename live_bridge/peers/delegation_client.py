@@ -388,9 +388,9 @@ class DelegationClient:
         models = self._directory.models_of(peer)
         return not model or not models or model in models
 
-    async def execute(self, job: InFlightRequest, sink: ResponseWriter, rest: tuple[object, ...]) -> str:
+    async def execute(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> str:
         """As `attempt`, for callers that do not retry. A duplicate's refusal must not overtake the first executor's answer."""
-        attempt = await self.attempt(job, sink, str(rest[0]))
+        attempt = await self.attempt(job, sink, peer)
         return attempt.outcome if job.id.endswith(DUPLICATE_SUFFIX) else await deliver_refusal(attempt, sink)
 
     async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:

@@ -37,7 +37,7 @@ PAST = 4  # versions of removed records to remember, as a multiple of the direct
 REASONS = ("row_form", "row_oversize", "row_address", "row_signature", "row_full", "row_early", "row_later")
 """Reasons for dropping records, as metric labels."""
 PACKED = b"z"
-"""First byte of a payload that names its ledger and is compressed. Release 0.1.0 knows only plain JSON."""
+"""First byte of a payload that names its ledger and is compressed. The check for a copied node (clones.py) sends plain JSON."""
 MOST_INFLATION = 64
 """Signatures cannot be compressed, so no honest payload shrinks more than this."""
 
@@ -66,7 +66,7 @@ class PeerRecord(NamedTuple):
     hosts: tuple[int, ...]  # 1: accepts peers' work, by service tier
     demand_tps: tuple[float, ...]  # tokens per market s that its own clients request, by service tier
     leaving: bool  # accepts no more work and will leave
-    capacity: Capacity | None = None  # without it, releases up to 0.4.0 can read the record
+    capacity: Capacity | None = None  # only in an elastic market
 
     @property
     def id(self) -> str:
@@ -102,7 +102,7 @@ class _Held(NamedTuple):
 
 
 def write(row: PeerRecord, prices: PostedPrices | None = None) -> str:
-    """Encode a record in the form that is signed. Releases up to 0.5.0 cannot read one with prices."""
+    """Encode a record in the form that is signed."""
     fields = row._asdict() | {"public": row.public.hex()}
     if capacity := fields.pop("capacity"):
         fields["capacity"] = [*capacity]

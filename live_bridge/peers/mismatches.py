@@ -30,7 +30,7 @@ _PRICE_TERMS = ("payment", *(f"price_{tier}" for tier in TIER_NAMES), "price_per
 _ESSENTIAL = ("time_scale", *(f"market.{term}" for term in _PRICE_TERMS))
 """Nodes that differ in these refuse each other's work, or disagree about its price or deadline."""
 _MARK = b"\nsettings:"
-"""Precedes the settings at the end of packed gossip, where releases up to 0.10.0 ignore them."""
+"""Precedes the settings at the end of packed gossip."""
 _LEDGER = "the ledger"
 _MAX_BYTES = 8192
 _MAX_VALUE = 60
@@ -170,7 +170,7 @@ class MismatchMonitor:
         return self._attachment if _attached_settings(body) else b""
 
     def read(self, peer: str, body: bytes) -> None:
-        """Keep the settings in a peer's merged gossip. Those of an older release stay empty."""
+        """Keep the settings in a peer's merged gossip."""
         if record := self._node.directory.get(peer):
             self._theirs[peer] = record.version // membership.INCARNATION, _attached_settings(body)
 
@@ -199,20 +199,10 @@ class MismatchMonitor:
     def _warn(self, subject: str, findings: Iterable[str]) -> None:
         self._node.status.problems.record(subject, "; ".join(islice(findings, _MAX_FINDINGS)), is_warning=True)
 
-    def _terms_of(self, peer: PeerRecord) -> Settings:
-        """An older release sends no settings, but it posts prices only if it has a payment rule."""
-        settings = self._settings_of(peer.id)
-        if settings is None or settings:
-            return settings or {}
-        has_payment = self._node.directory.prices_of(peer.id) is not None
-        if has_payment == bool(self._ours["market.payment"]):
-            return {}
-        return {"market.payment": "set (as in market=open)" if has_payment else None}
-
     def _check_terms(self, peers: Sequence[PeerRecord]) -> None:
         """A minority of peers causes only a warning, so that one stranger cannot raise an alert on every node."""
         ours = self._ours
-        terms = {_label(peer): self._terms_of(peer) for peer in peers}
+        terms = {_label(peer): self._settings_of(peer.id) or {} for peer in peers}
         differing = [who for who, theirs in terms.items() if theirs != ours and differing_terms(ours, theirs)]
         breaking = [who for who in differing if breaks_trade(ours, terms[who])]
         if differing:

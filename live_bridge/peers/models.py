@@ -29,7 +29,7 @@ _FILE, _MAX_NAMES, _REMEMBERED_H = "peer_models.json", 10_000, 24
 _MAX_SELLERS = 8
 """Peers that are remembered for each model."""
 _SELLERS_KEY = ""
-"""Their key in that file. It is no model's name, and releases up to 0.10.0 skip it."""
+"""Their key in that file. It is no model's name."""
 
 
 def no_model(name: str, names: Collection[str]) -> str:

@@ -170,7 +170,7 @@ class ReplayCache:
         new = self._new
         if len(new.entries) >= self._bounds.messages or new.of_sender.get(sender, 0) >= self._bounds.of_one_sender:
             return False
-        comment = b"" if new.entries else b"# %f %f\n" % new.skipped  # earlier releases skip what is not JSON
+        comment = b"" if new.entries else b"# %f %f\n" % new.skipped
         self._write(new, comment + orjson.dumps([sender.hex(), key.hex(), digest.hex()]))
         self._expiry_s = max(self._expiry_s, unix_s + self._bounds.span_s)
         new.add(sender, key, digest)

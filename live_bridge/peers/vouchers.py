@@ -89,13 +89,13 @@ class VoucherExchange:
         return [tabs.signed(tab) for tab in tabs.uncleared.values()]
 
     async def _uncleared_at(self, member: str) -> list[Voucher] | None:
-        """Return None if the member does not tell, as in release 0.11.0."""
+        """Return None if the member does not tell."""
         if member == self._node.identity.id:
             return self._uncleared()
         try:
             _, answer = await self._peer_client.call(member, TABS, {}, _REPORT_S)
         except PeerUnavailableError as error:
-            if getattr(error, "status", 0) == 404:  # an earlier release has none
+            if getattr(error, "status", 0) == 404:  # it runs without vouchers
                 return []
             raise
         return self._clearing.verified(member, answer.get("uncleared") if isinstance(answer, dict) else None)
@@ -133,7 +133,7 @@ class VoucherExchange:
         try:
             _, answer = await self._peer_client.call(peer, TABS, {}, _RETRY_S)
         except PeerUnavailableError as error:
-            if getattr(error, "status", 0) != 404:  # an earlier release has none
+            if getattr(error, "status", 0) != 404:  # it runs without vouchers
                 return
         else:
             self._cashier.recover(peer, answer.get("vouchers") if isinstance(answer, dict) else None)
@@ -148,7 +148,7 @@ class VoucherExchange:
             try:
                 return (await self._peer_client.call(member, CLEAR, message or {}, patience_s))[0] == 200
             except PeerUnavailableError as error:
-                return getattr(error, "status", 0) == 404  # an earlier release has none
+                return getattr(error, "status", 0) == 404  # it runs without vouchers
 
         results = await asyncio.gather(*map(has_cleared, members))
         return [member for member, is_cleared in zip(members, results, strict=True) if not is_cleared]

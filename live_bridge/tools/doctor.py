@@ -593,8 +593,7 @@ class Doctor:
         version, warnings = deployment.policy_version, deployment.warnings
         if status is None:
             return f"{version} can be loaded{_caveats(warnings)}"
-        running = status.get("policy_version") or asdict(version) | {"name": status["policy"]}  # 0.9.0 reports only the name
-        if difference := version.difference_from(running):
+        if difference := version.difference_from(status["policy_version"]):
             raise UserError(f"{difference}; send the node SIGHUP")
         if status["actions"] and status["controller"] != deployment.policy.controller:
             raise UserError(f"{version} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
@@ -621,7 +620,7 @@ class Doctor:
 
 
 def _running_policy(status: dict[str, Any]) -> Version:
-    return Version(status["policy"], status.get("policy_version", {}).get("checksum"))
+    return Version(status["policy"], status["policy_version"]["checksum"])
 
 
 def _caveats(warnings: Iterable[str | None]) -> str:

@@ -82,7 +82,7 @@ def count_dense_bytes(text: bytes) -> int:
 
 
 def max_prompt_tokens(estimate: int, dense_bytes: int) -> int:
-    """Return the limit for plain text, which is all that a buyer of release 0.6.0 pays for."""
+    """Return the limit for plain text."""
     return min(COUNT_FACTOR * estimate + dense_bytes, BYTES_PER_TOKEN * estimate) + TEMPLATE_TOKENS
 
 

@@ -29,7 +29,7 @@ class RateFollower:
         self.configure(node.settings)
 
     def configure(self, settings: NodeSettings) -> None:
-        """A keeper of 0.8.0 or older states no rate, so until its upgrade the owner's settings count."""
+        """Until the network's rate is known, the owner's settings count."""
         self._settings = settings
         self._fleet.credits_per_unit = self._rate.credits_per_unit if self._rate else own_rate(settings, with_policy=False)
         conflicts = rate_conflicts(settings, self._rate.credits_per_unit) if self._rate and self._is_verified else []

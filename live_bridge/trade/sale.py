@@ -13,7 +13,7 @@ from live_bridge.ledger.wallet import verify_escrow
 from live_bridge.trade.asks import Ask, Coverage, Offer
 from live_bridge.trade.billing import Outcome, Progress, bill, misses_deadline
 from live_bridge.trade.books import Books, Trade
-from live_bridge.trade.bounds import Bounds, max_prompt_tokens
+from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.claims import TAB_FULL, Claim, EscrowClaim, VoucherClaim
 from wwwserve.market.market_config import MICRO
@@ -57,12 +57,8 @@ class Sale:
         self._billed_micro = 0
 
     def would_be_underpaid(self, bounds: Bounds) -> bool:
-        """Return whether the work has tokens that the ask does not cover. A buyer of release 0.6.0 pays for visible text only."""
-        if not (self.ask.signature and self.ask.is_metered):
-            return False
-        if self.ask.max_prompt:
-            return bounds.prompt.tokens > self.ask.max_prompt
-        return bounds.has_unseen_output or bounds.prompt.tokens > max_prompt_tokens(self.offer.prompt_tokens, 0)
+        """Return whether the prompt has more tokens than the ask covers."""
+        return bool(self.ask.signature) and self.ask.is_metered and bounds.prompt.tokens > self.ask.max_prompt
 
     def start(self, model: str, bounds: Bounds, *, starts_engine: bool) -> None:
         """Begin the work, and with it the time until its deadline."""

@@ -24,7 +24,6 @@ from live_bridge.trade.asks import (
     read_ask,
 )
 from live_bridge.trade.books import Books
-from live_bridge.trade.bounds import max_prompt_tokens
 from wwwserve.market import payment
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.payment import Rates
@@ -78,7 +77,7 @@ class Seller:
         rates, uncapped = self._with_owners_prices(rates, contexts)
         if is_uncapped(rates, payment.miss_price(runner.terms), has_deadline=offer.has_deadline):
             uncapped = rates
-        prompt = coverage.max_prompt or max_prompt_tokens(offer.prompt_tokens, coverage.dense_bytes)
+        prompt = coverage.max_prompt
         prompt_price = uncapped.fixed + uncapped.uncached * prompt
         longest, max_output = offer.max_tokens, 0
         if NO_LIMIT in offer.fields:

@@ -129,6 +129,6 @@ class Settler:
             present.update(entry.sequence for entry in page)
             unread = [sequence for sequence in unread[1:] if page and sequence > page[-1].sequence]
         missing = {hold_id for hold_id, sequence in sequences.items() if sequence not in present}
-        if missing and not await signed_by(account, 0, 1):  # the account is not open yet, or the ledger is of 0.7.0 or older
+        if missing and not await signed_by(account, 0, 1):  # the account is not open yet
             return set()
         return missing

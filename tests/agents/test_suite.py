@@ -12,6 +12,7 @@ from wwwserve.agents import jobs
 from wwwserve.agents.evaluation import evaluate, suite
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION, SEEDS
 from wwwserve.agents.evaluation.suite import Entrant, Experiment, Settings, Suite, plan, publish, run
+from wwwserve.agents.fingerprint import WORLD
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import ConfigError, names
@@ -56,9 +57,9 @@ def test_a_changed_rule_makes_a_result_stale(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr(jobs, "files", lambda _package: tmp_path)
     rule = tmp_path / "ledger.py"
     rule.write_text("x = 1")
-    before = digest({}, suite.WORLD[:1])
+    before = digest({}, WORLD[:1])
     rule.write_text("x = 2")
-    assert digest({}, suite.WORLD[:1]) != before
+    assert digest({}, WORLD[:1]) != before
 
 
 @pytest.mark.e2e

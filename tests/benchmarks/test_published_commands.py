@@ -57,7 +57,7 @@ SMALLEST = {
     r"plan ": "--days 0.1",
     r"reserve.live": "env.horizon_s=600",
     r"routing": "--seconds 2 --repetitions 1",
-    r"behaviour|capacity|false_winners|fidelity|markets.(average|economics)|plan.models|reserve.tune|results": "",
+    r"false_winners|fidelity|markets.(average|economics)|plan.models|reserve.tune|results": "",
     r"": "--quick",
 }
 """Further arguments, by the first pattern that matches."""

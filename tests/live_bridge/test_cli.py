@@ -246,7 +246,6 @@ MISTAKES: dict[str, tuple[Mistake, str]] = {
     "certificate": (lambda _: [*HERE, "tls.cert_file=/nope"], r"tls: /nope: cannot be used"),
     "log": (lambda _: [*HERE, "log.file=/proc/nope/x"], r"log\.file: /proc/nope/x: cannot be written"),
     "data_dir_is_a_file": (no_folder, r"data_dir: .*cannot be written: File exists; name another folder"),
-    "former_files": (damaged("lives", b"3"), r"data_dir: .* is from an earlier version, .*: mv \S+/lives \S+/incarnation\n"),
     "key_garbage": (damaged("node.key", b"garbage\n"), r"node\.key: must hold 64 hexadecimal characters, found 7"),
     "key_of_all": (damaged("node.key", b"00" * 32, 0o644), r"node\.key: a key must be readable by its owner alone, .*chmod 600"),
     "ledger_garbage": (damaged("ledger.sqlite", b"garbage" * 100), r"ledger: .*ledger\.sqlite: cannot be used as a ledger"),

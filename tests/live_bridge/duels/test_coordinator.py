@@ -13,6 +13,7 @@ import pytest
 from live_bridge.clock import Clock
 from live_bridge.duels import coordinator
 from live_bridge.duels.coordinator import DuelCoordinator, answer_text, delivery_of, question_text, text_of, vote_of
+from live_bridge.execution.assignment import Peer
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RequestInfo
@@ -200,8 +201,8 @@ class Scene:
         runner.dispatch(RequestFinished(job_id, not answer.cancelled() and answer.result() == SUCCESS, 0.0))
 
     async def _answer_to(self, job: InFlightRequest) -> str:
-        kind, *rest = await job.wait_for_assignment()
-        return await self.delegation_client.execute(job, None, tuple(rest)) if kind == "peer" else "success"
+        assignment = await job.next_assignment()
+        return await self.delegation_client.execute(job, None, assignment.id) if isinstance(assignment, Peer) else "success"
 
     async def duels(self, count: int, at_once: int = 50) -> None:
         for first in range(0, count, at_once):

@@ -95,7 +95,7 @@ async def test_requests_take_turns_where_the_slots_of_llama_server_share_one_cac
         await engines.poll()
         facts = RequestInfo(200, 1, False, "", 1000, 0)  # of peers, whose limit counts
         jobs = [InFlightRequest(name, "/v1/completions", [], b"{}", facts, 0.0) for name in "abc"]
-        await asyncio.gather(*(EngineClient(client, engines, [], 5.0, 5.0, 5.0).run(job, AsyncMock(), float) for job in jobs))
+        await asyncio.gather(*(EngineClient(client, engines, [], 5.0, 5.0, 5.0).attempt(job, AsyncMock(), float) for job in jobs))
     server.close()
     assert (peak, engines.first.load().kv_blocks) == (most_at_once, 128 if slots == 4 else 256)
 

@@ -23,7 +23,10 @@ TEXT = " abc" * 16
 
 def job(name, *, stream=True, path="/v1/completions", fields=None, **state):
     body = json.dumps({"stream": stream} | (fields or {})).encode()
-    return InFlightRequest(name, path, [], body, parse_request(Request("POST", path, "", [], body), 1000, 2), 0.0, **state)
+    made = InFlightRequest(name, path, [], body, parse_request(Request("POST", path, "", [], body), 1000, 2), 0.0)
+    for key, value in state.items():
+        setattr(made, key, value)
+    return made
 
 
 def sampler_of(*jobs, load=None, kind="vllm"):

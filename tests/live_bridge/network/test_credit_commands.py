@@ -20,8 +20,7 @@ KEEPER, ANN = range(2)
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("command", ["5e71136"], indirect=True)
-async def test_a_capped_seller_sells_again_after_an_upgrade_and_a_settlement(tmp_path, command, postgres, capsys):  # noqa: F811
+async def test_a_capped_seller_sells_again_after_a_settlement(tmp_path, postgres, capsys):  # noqa: F811
     async def run(at, *args, status=0):
         assert await asyncio.to_thread(main, [*args, "--data-dir", str(folders[at])]) == status, capsys.readouterr()
         return "".join(capsys.readouterr())
@@ -48,20 +47,12 @@ async def test_a_capped_seller_sells_again_after_an_upgrade_and_a_settlement(tmp
         await cluster.start([keeper])
         invite = await control.command(folders[KEEPER], "invite", 600.0)
         ann = node("ann", tmp_path / "ann", ports[1], {"engine": {"url": own.url}, "policy": NEVER, "join": [invite]})
-        await cluster.start([ann._replace(words=(*command, *ann.words[3:]))])
+        await cluster.start([ann])
         nodes = RunningNodes([keeper, ann], folders, cluster, client)
         await nodes.until(buys)
-        balances = await settled(nodes)
+        await settled(nodes)
 
         confirm = "ledger", "confirm", "ann", "0.01", "--reference", "May"
-        for args in (confirm, ("ledger", "line", "ann", "900"), ("members", "amend", "fine-prices")):
-            error = await run(KEEPER, *args, status=2)
-            assert "ann (" in error and "0.7.0" in error
-        assert await settled(nodes) == balances
-
-        await nodes.tell(ANN, signal.SIGTERM)
-        await nodes.revive(ANN)
-        await nodes.know_each_other()
         status, answer, _ = await nodes.ask(ANN, **REQUEST)
         assert status == 503 and "trade.max_owed" in answer["error"]["message"]
         assert "only the keeper" in await run(ANN, "ledger", "line", "ann", "900", status=2)

@@ -11,7 +11,6 @@ from unittest.mock import Mock
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from live_bridge import factory
 from live_bridge.clock import Clock
 from live_bridge.factory import tracer_for
 from live_bridge.http.client import HttpClient
@@ -146,8 +145,6 @@ def test_the_environment_can_switch_traces_off(
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
     assert isinstance(tracer_for("me", Clock()), tracing.SpanTracer) is writes is bool(started)
-    with pytest.deprecated_call():
-        assert (factory.request_classes("me").completions is tracing.TracedCompletionsHandler) is writes
 
 
 @pytest.mark.parametrize(("name", "timeout_s"), [("TRACES_TIMEOUT", None), ("TIMEOUT", None), ("ENDPOINT", tracing.EXPORT_S)])

@@ -247,7 +247,7 @@ async def test_what_is_called_back_ends_at_once_for_another_to_do_or_with_an_err
     origin.peer_client.reply = reply
     origin.delegation_client.abandon("another's")  # nothing of that name is delegated
     monkeypatch.setattr(delegation_client, "encode_work", lambda *_: b"")
-    running = asyncio.create_task(origin.delegation_client.execute(origin.job, sink, (PEER.id,)))
+    running = asyncio.create_task(origin.delegation_client.execute(origin.job, sink, PEER.id))
     async with asyncio.timeout(60):
         await reached.wait()
         origin.delegation_client.abandon(origin.job.id)
@@ -294,7 +294,7 @@ async def test_the_ledger_is_shown_a_signed_deadline_only_if_it_was_missed(
 
     origin.peer_client.reply = reply
     monkeypatch.setattr(delegation_client, "encode_work", lambda *_: b"")
-    assert await origin.delegation_client.execute(origin.job, RecordingWriter(), (PEER.id,)) == outcome
+    assert await origin.delegation_client.execute(origin.job, RecordingWriter(), PEER.id) == outcome
     while origin.tasks:
         await origin.tasks.pop(0)
     assert (origin.settled, origin.deadlines) == ([settled], [deadlines])

@@ -204,7 +204,7 @@ class Traders:
     async def send(self, job):
         """Send accepted work; return the task that forwards its answer."""
         self.sink, self.engine = RecordingWriter(), None
-        execution = asyncio.create_task(self.client.execute(job, self.sink, (SELLER.id,)))
+        execution = asyncio.create_task(self.client.execute(job, self.sink, SELLER.id))
         await quiet()
         return execution
 
