@@ -95,7 +95,7 @@ test-e2e: compile clients $(if $(shell command -v micromamba),prometheus) ## the
 	$(MAKE) $(TWO_JOBS) test-e2e-nodes test-e2e-rest
 
 # these mostly compute, and take the processor while nodes wait; the longest test comes first
-COMPUTING := tests/upgrade tests/agents tests/envs tests/test_api.py tests/test_train.py
+COMPUTING := tests/test_released_manual.py tests/agents tests/envs tests/test_train.py
 test-e2e-nodes: $(VENV)/.dev
 	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(addprefix --ignore=,$(COMPUTING)) $(ARGS)
 test-e2e-rest: $(VENV)/.dev

@@ -2,7 +2,7 @@
 
 import io
 import pickle
-from functools import cache
+from functools import cache, wraps
 from unittest.mock import Mock
 
 import pytest
@@ -19,6 +19,7 @@ def memoize(function, key_of):
     """Return a copy of the first result for each key. Calls whose key is None are not stored."""
     results = {}
 
+    @wraps(function)
     def call(*args, **kwargs):
         key = key_of(*args, **kwargs)
         if key is None:

@@ -37,8 +37,8 @@ from live_bridge.network.joining import enrol
 from live_bridge.network.roster import Roster
 from live_bridge.stored_settings import stored_overrides
 from live_bridge.tools.cluster.local_cluster import reserve_ports
+from tests.releases import RELEASED, RELEASES, ROOT
 from tests.serve import serve
-from tests.upgrade.revisions import RELEASES, ROOT
 from wwwserve import RunConfig, configure, load, scenario, train
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
@@ -51,7 +51,6 @@ from wwwserve.plan import node_folder
 
 pytestmark = pytest.mark.e2e
 
-RELEASED = ROOT / "tests" / "released"
 EXPECTED = yaml.safe_load((RELEASED / "expected.yaml").read_text("utf-8"))
 PATIENCE_S = 90.0
 
@@ -73,8 +72,8 @@ def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
     return tmp_path
 
 
-def data_of(version: str) -> pytest.MarkDecorator:
-    return pytest.mark.parametrize("release", [version], indirect=True)
+def data_of(*versions: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("release", versions, indirect=True)
 
 
 def trains(test):
@@ -357,6 +356,7 @@ def test_the_providers_of_0_7_0_keep_their_books_and_verify_a_further_purchase(r
 
 
 @data_of("0.8.0")
+@pytest.mark.xdist_group("network of 0.8.0")
 def test_the_network_of_0_8_0_keeps_its_lines_debts_and_references(release: Path) -> None:
     with node("--config=keeper.yaml"):
         assert "from 20000 to 30000" in live_bridge("ledger", "line", "efa457df", "30000", "--data-dir=keeper")
@@ -366,6 +366,17 @@ def test_the_network_of_0_8_0_keeps_its_lines_debts_and_references(release: Path
     assert "already confirmed" in repeated
     assert all(part in debts for part in ("-0.414593", "-0.959407", "60000.0", "Zürich 1"))
     assert json.loads(Path("seller/rate.json").read_text())["credits_per_unit"] == 380, "as by the policy of the keeper"
+
+
+@data_of("0.8.0")
+@pytest.mark.xdist_group("network of 0.8.0")
+def test_the_three_members_of_0_8_0_restart_and_trade_at_the_sellers_price(release: Path) -> None:
+    [earned] = statement_totals("seller", "earned")
+    with node("--config=keeper.yaml") as keeper, node("--config=member.yaml") as member, node("--config=seller.yaml"):
+        assert [get(f"{url}/status")["id"][:8] for url in (keeper, member)] == ["01e9f20b", "efa457df"]
+        assert [eventually(served_by, url, "a100_qwen3_8b") for url in (keeper, member)] == ["cf5819e1"] * 2
+    price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
+    assert statement_totals("seller", "earned") == pytest.approx([earned + 2 * price])
 
 
 @data_of("0.9.0")
@@ -413,6 +424,14 @@ def test_the_network_of_0_9_0_restarts_and_records_payouts(release: Path) -> Non
                 assert "at 320 credits" in live_bridge("ledger", "settle", f"--data-dir={folder}")
                 with urlopen(f"{url}/status") as reply:
                     assert b"ppo_provider_v4" in reply.read(), "the advice of its policy's card"
+
+
+@data_of("0.9.0")
+def test_the_keeper_of_0_9_0_buys_from_its_member_again(release: Path) -> None:
+    with node("--config=keeper.yaml") as keeper, node("--config=member.yaml"):
+        live_bridge("pause", "--data-dir=keeper")
+        assert eventually(served_by, keeper) == "fd821b3b"
+    assert statement_totals("member", "sold", "bought") == [27, 0]
 
 
 @data_of("0.9.0")
@@ -845,36 +864,95 @@ def test_a_replica_set_restarts_with_its_paused_engine_and_its_start_times(relea
     assert [replicas["wanted"] for replicas in status["replica_sets"]] == [wanted]
 
 
-STOPPED_SELF_PLAY, FINISHED_SELF_PLAY = Path("runs/auto/d2585cabaae8"), Path("runs/auto/e48706db5f3a")
+STOPPED_DEFAULT_RUN, FINISHED_DEFAULT_RUN = Path("runs/auto/d2585cabaae8"), Path("runs/auto/e48706db5f3a")
 
 
 @data_of("0.16.0")
 @trains
 def test_resume_auto_continues_a_run_with_the_defaults_of_its_release(release):
     run_training("resume=auto agents=ppo agents.steps=73728 seed=1 curve_seeds=0")
-    rows = list(csv.DictReader((STOPPED_SELF_PLAY / "metrics.csv").read_text().splitlines()))
+    rows = list(csv.DictReader((STOPPED_DEFAULT_RUN / "metrics.csv").read_text().splitlines()))
     updates = {int(row["agent_steps"]): float(row["train/reward_mean"]) for row in rows if row["train/reward_mean"]}
     assert [int(row["agent_steps"]) for row in rows if row["train/reward_mean"]] == list(range(12_288, 73_729, 12_288))
     assert updates[73_728] == pytest.approx(0.93, abs=0.2)
-    assert requests_per_episode(STOPPED_SELF_PLAY) == pytest.approx(6879, abs=1)
+    assert requests_per_episode(STOPPED_DEFAULT_RUN) == pytest.approx(6879, abs=1)
 
 
-@data_of("0.16.0")
+@data_of("0.16.0", "0.17.0")
 @trains
 def test_resume_auto_finds_a_finished_run_and_trains_nothing(release):
-    before = {name: (FINISHED_SELF_PLAY / name).read_bytes() for name in ("checkpoint.pt", "evaluation.json", "metrics.csv")}
+    before = {name: (FINISHED_DEFAULT_RUN / name).read_bytes() for name in ("checkpoint.pt", "evaluation.json", "metrics.csv")}
     run_training("resume=auto agents=ppo agents.steps=49152 curve_seeds=0")
-    assert {name: (FINISHED_SELF_PLAY / name).read_bytes() for name in before} == before
-    assert set(Path("runs/auto").glob("*/")) == {STOPPED_SELF_PLAY, FINISHED_SELF_PLAY}
+    assert {name: (FINISHED_DEFAULT_RUN / name).read_bytes() for name in before} == before
+    assert set(Path("runs/auto").glob("*/")) == {STOPPED_DEFAULT_RUN, FINISHED_DEFAULT_RUN}
 
 
 @data_of("0.16.0")
 def test_the_benchmark_of_competing_providers_keeps_its_entries(release):
     entries = {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")}
-    args = "benchmark", "benchmark=competing", f"policies=[{FINISHED_SELF_PLAY}/ppo_wwwserve]", "episodes=4"
+    args = "benchmark", "benchmark=competing", f"policies=[{FINISHED_DEFAULT_RUN}/ppo_wwwserve]", "episodes=4"
     table = subprocess.check_output([sys.executable, "-m", "wwwserve", *args], text=True)
     assert re.search(r"-1,653 ±735 .* -452 ±431", table)
     assert {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")} == entries
+
+
+@data_of("0.17.0")
+@trains
+def test_resume_auto_continues_a_run_among_its_rivals_and_under_its_limits(release):
+    before = dict(flatten(read_yaml(STOPPED_DEFAULT_RUN / "config.yaml")))
+    run_training("resume=auto agents=ppo agents.steps=73728 seed=1 curve_seeds=0")
+    rows = csv.DictReader((STOPPED_DEFAULT_RUN / "metrics.csv").read_text().splitlines())
+    rates = {int(row["agent_steps"]): float(row["learner/learning_rate"]) for row in rows if row["train/reward_mean"]}
+    assert list(rates) == list(range(12_288, 73_729, 12_288))
+    assert rates[36_864] == pytest.approx(0.002667, abs=1e-6)
+    card = dict(flatten(read_yaml(STOPPED_DEFAULT_RUN / "ppo_wwwserve/card.yaml")["config"]))
+    assert (card["agents.node_limits"], card["agents.ent_coef"]) == ("half", 0.001)
+    assert card["agents.league.pool"] == before["agents.league.pool"]
+
+
+@data_of("0.17.0")
+def test_a_finished_search_names_its_best_trial_and_trains_nothing(release):
+    args = (
+        "tune env=town.yaml agents=ppo trials=2 agents.steps=1024 agents.networks=4 agents.minibatch=128 "
+        "validation_seeds=2 quote_search.share=0 tracking=none"
+    )
+    before = {file: file.read_bytes() for file in Path("runs/tune").rglob("evaluation.json")}
+    output = subprocess.check_output([sys.executable, "-m", "wwwserve", *args.split()], text=True)
+    assert re.search(r"trial 0\b.*1,?606\.4", output), output
+    assert {file: file.read_bytes() for file in Path("runs/tune").rglob("evaluation.json")} == before
+
+
+@data_of("0.17.0")
+def test_a_benchmark_keeps_the_entries_that_name_their_policys_digest(release):
+    files = [*Path("runs/benchmark").rglob("*.json"), Path("runs/benchmark/scores/table.md")]
+    before = {file: file.read_bytes() for file in files}
+    args = "benchmark", "benchmark=scores.yaml", "policies=[./ppo_waves]"
+    table = subprocess.check_output([sys.executable, "-m", "wwwserve", *args], text=True)
+    assert re.search(r"-68 ±270 .* \+107 ±210", table)
+    assert {file: file.read_bytes() for file in files} == before
+
+
+@data_of("0.17.0")
+@pytest.mark.xdist_group("network of 0.17.0")
+def test_the_network_of_0_17_0_restarts_with_its_policies_debts_and_prices(release):
+    with node("--config=ann.yaml") as ann, node("--config=bob.yaml") as bob:
+        status = get(f"{ann}/status")
+        assert (status["id"][:8], status["trade"]["owed"]) == ("bec2bd6e", -0.394505)
+        assert status["policy_version"]["checksum"] == "d205325b06eb"
+        assert status["make_or_buy"]["applies"] is False, "the advice of its policy's card"
+        assert "ppo_provider_v4" in get(f"{bob}/status")["policy"]
+        assert eventually(served_by, ann, "a100_qwen3_8b") == "a7da8657"
+        assert eventually(served_by, bob, "l4_qwen3_8b") == "bec2bd6e"
+    price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
+    assert statement_totals("bob", "earned") == pytest.approx([0.403 + price])
+
+
+@data_of("0.17.0")
+@pytest.mark.xdist_group("network of 0.17.0")
+def test_a_keeper_starts_on_its_backup(release):
+    with node("--config=ann.yaml", "--data-dir=backup") as url:
+        assert served_by(url) == "bec2bd6e"
+    assert "2 accounts, 100040.000000 credits" in live_bridge("ledger", "audit", "backup")
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:

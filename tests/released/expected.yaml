@@ -131,6 +131,8 @@
     csv_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
     heads_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
     provider_run: {steps: 8064, first: [4032, .inf], last: [8064, .inf]}
+  restarts:
+    --config=priced.yaml: {l4_qwen3_4b: 7afa8be5}
   slow: [heads_run]
 0.9.0:
   commands:
@@ -167,6 +169,8 @@
     members leave --data-dir=leaver: [it owes hidden (ea18186e) 13.2]
     replay heir/event_log.jsonl: ["2860 events, the same commands"]
     replay leaver/event_log.jsonl --policy=ppo_provider_v4: [1807 events, 29 policy queries]
+  restarts:
+    --config=leaver.yaml: {a100_qwen3_8b: 48cb89fc}
 0.12.0:
   commands:
     ledger audit router: &audit_12 ["41 entries, 3 accounts, 150060.000000", head 13027ff2]
@@ -228,3 +232,22 @@
   runs:
     runs/auto/d2585cabaae8: {steps: 49152, first: [36864, 49152], last: [49152, 49152], settings: {agents.learning_rate: 0.004}}
     runs/auto/e48706db5f3a: {steps: 61440, first: [49152, 61440], last: [61440, 61440]}
+0.17.0:
+  commands:
+    ledger audit ann: [53 entries, 100040.000000 credits, head 042c2616]
+    ledger audit bob: [52 entries, head 264a4848]
+    ledger audit backup: [51 entries, head 3a819fd0]
+    replay ann/event_log.jsonl --policy=./ppo_waves: ["2791 events, the same commands, 44 policy queries"]
+    replay bob/event_log.jsonl --policy=ppo_provider_v4: ["1975 events, the same commands, 38 policy queries"]
+  statements:
+    bob: {earned: 0.403, spent: 0.008495}
+  logits: {ppo_waves: [106, 231.991, -127.543], runs/auto/e48706db5f3a/ppo_wwwserve: [106, 9.429, -0.576]}
+  quotes: {ppo_waves: 6.1121}
+  runs:
+    runs/league:
+      steps: 1024
+      first: [768, 1024]
+      last: [1024, 1024]
+      settings: {agents.node_limits: always, agents.league.snapshots: 2}
+    runs/fleet: {steps: 960, first: [640, 960], last: [960, 960]}
+    runs/teacher: {steps: 1920, first: [1280, 1920], last: [1920, .inf]}

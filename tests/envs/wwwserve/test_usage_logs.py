@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.upgrade import inputs, logs, probe
+from tests.envs.wwwserve import generated_logs
 from wwwserve.envs.demand import lengths, trace_formats, trace_lengths, traces
 from wwwserve.envs.demand.count_table import read_counts
 from wwwserve.plan import request_log
@@ -87,17 +87,41 @@ def test_cached_and_reasoning_tokens_count_once(tmp_path, name, source):
     assert_requests(write(tmp_path / name, [{"arrival_s": second} | USAGES[source] for second in range(3)]), 3)
 
 
-CLEAR_LOGS = {name: (content, *truths.items()) for name, content, _, truths in logs.clear_logs(logs.true_rows())}
+ROWS = generated_logs.true_rows()
+CLEAR_LOGS = dict(generated_logs.clear_logs(ROWS))
+REPORTS, SUMMED_ROWS = generated_logs.reports_of_sums(ROWS)
+
+
+@pytest.fixture
+def log(tmp_path, monkeypatch):
+    monkeypatch.setattr(trace_lengths, "MAX_TOKENS", 50_000)  # the size of a histogram, which would take 0.1 s for each file
+    return tmp_path / "log.txt"
+
+
+def assert_lengths(file, rows):
+    _, prompts, outputs = zip(*rows, strict=True)
+    stored = lengths.resolve(str(file)).stored
+    assert (stored.requests, stored.output_quantiles[-1]) == (len(rows), max(outputs))
+    assert lengths.median_and_p95(stored.prompt_quantiles)[0] == np.median(prompts)
 
 
 @pytest.mark.parametrize("name", CLEAR_LOGS)
-def test_a_listed_export_or_a_log_with_one_meaning_needs_no_settings(tmp_path, monkeypatch, name):
-    monkeypatch.setattr(trace_lengths, "MAX_TOKENS", trace_lengths.MAX_TOKENS)  # the probe lowers it
-    content, truth = CLEAR_LOGS[name]
-    file = tmp_path / "log.txt"
-    file.write_text(content)
-    for reader in "requests", "lengths", "plan":
-        assert probe.run(f"read_{reader}", [str(file), {}]).items() >= inputs.true_result(reader, *truth).items(), reader
+def test_a_listed_export_or_a_log_with_one_meaning_needs_no_settings(log, name):
+    log.write_text(CLEAR_LOGS[name])
+    tokens = sorted(row[1:] for row in ROWS)
+    assert_lengths(log, ROWS)
+    assert sorted(map(tuple, traces.played_rows(str(log), 1, 1e9)[0][:, 1:])) == tokens
+    planned = request_log.read(str(log), None, traces.TraceFormat()).requests
+    assert sorted(planned[["prompt_tokens", "output_tokens"]].tolist()) == tokens
+
+
+@pytest.mark.parametrize("name", REPORTS)
+def test_a_report_of_sums_gives_lengths_but_no_trace(log, name):
+    log.write_text(REPORTS[name])
+    assert_lengths(log, SUMMED_ROWS)
+    for read in (traces.load, lambda file: request_log.read(file, None, traces.TraceFormat())):
+        with pytest.raises(ValueError, match=r"log\.txt"):
+            read(str(log))
 
 
 def test_cache_fields_may_first_appear_late(tmp_path):

@@ -5,11 +5,13 @@ import pickle
 import tarfile
 from dataclasses import dataclass, field
 from pathlib import Path
+from pkgutil import resolve_name
 
 import gymnasium
 import numpy as np
 import pettingzoo
 import pytest
+from stable_baselines3.common.vec_env import VecNormalize
 
 import wwwserve
 from wwwserve import Policy
@@ -463,6 +465,64 @@ def test_a_saved_episode_and_the_next_one_have_the_holds_and_handover_of_0_16_0(
     for digest, sums in CONTINUED_OF_0_16_0:
         assert digest_of_steps(env, drawn_actions(env)) == (digest, pytest.approx(sums, abs=0.05))
         env.reset()
+
+
+ADVISED = AS_TRAINED | {"env.limits.reserve": "fallback", "env.limits.make_or_buy": False}
+DIGESTS_OF_0_17_0 = [
+    ("town.yaml", {}, 0, "./ppo_waves", "ddba7b0d1f02f81b", [2653.54, 1327.09, 6749.24]),
+    ("town.yaml", ADVISED, 1, "./ppo_waves", "650e1367d02bc3ab", [2911.61, 1407.42, 6183.34]),
+    ("./ppo_waves/card.yaml", ADVISED, 2, "./ppo_waves", "c99e2f8e404077a6", [2217.63, 1144.42, 24682.09]),
+    (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "1ce68b5a1d75e6a5", [352.43, 199.99, 27312.21]),
+]
+
+
+@pytest.fixture
+def data_of_0_17_0(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/3c157f3/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_17_0)
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_17_0")
+def test_policies_trained_among_rivals_play_as_in_0_17_0(file, overrides, seed, policy, digest, sums):
+    arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_17_0")
+def test_a_state_saved_by_numpy_continues_as_in_0_17_0():
+    env = wwwserve.market_v4.parallel_env("town.yaml", market="terms.yaml", overrides=ADVISED)
+    with np.load("saved/state.npz") as state:
+        env.restore(dict(state))
+    assert digest_of_steps(env, drawn_actions(env)) == ("fa7bdb8389540238", pytest.approx([748.11, 336.74, 2141.3], abs=0.05))
+
+
+@pytest.mark.parametrize(
+    ("name", "algorithm", "steps", "digest", "sums"),
+    [
+        ("ppo", "stable_baselines3:PPO", 256, "6477e5bb4d4df846", [994.72, 511.86, 6106.34]),
+        ("maskable", "sb3_contrib:MaskablePPO", 128, "8aced07e33252749", [787.33, 396.02, 7050.62]),
+        ("dqn", "stable_baselines3:DQN", 48, "5b8b287530ae61f8", [786.73, 392.93, 6510.88]),
+    ],
+)
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_17_0", "one_table_of_operators")
+def test_a_model_saved_by_stable_baselines3_is_exported_and_plays_as_in_0_17_0(name, algorithm, steps, digest, sums):
+    model = resolve_name(algorithm).load(f"saved/{name}.zip")
+    assert model.num_timesteps == steps
+    if name == "ppo":
+        batch = wwwserve.Simulation(env=wwwserve.scenario("town.yaml"), market=wwwserve.terms("terms.yaml")).batch(networks=2)
+        normalized = VecNormalize.load("saved/ppo_normalize.pkl", wwwserve.MarketVecEnv(batch))
+        model.set_env(normalized)  # which compares the spaces
+        wwwserve.export(model, "exported", vec_normalize=normalized)
+    else:
+        wwwserve.export(model, "exported", heads=["commit", "price"])
+    policy = wwwserve.load_trained("./exported", sample_seed=None)
+    episode = Episode(arguments={"scenario": "town.yaml", "market": "terms.yaml"}, seed=6, policy=policy)
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:
