@@ -39,7 +39,7 @@ def test_learners_come_before_baselines() -> None:
 def test_older_options_come_last_and_no_option_is_missing() -> None:
     shown = sections()
     title, legacy = shown.popitem()
-    assert "docs/legacy.md" in title
+    assert "docs/scenarios.md" in title
     legacy_names = set(re.findall(r"[\w-]+", " ".join(legacy)))
     assert {"mix-chat", "waves-agents", "paper-1", "reference_code"} <= legacy_names
     for group in GROUPS:

@@ -161,12 +161,13 @@ def test_every_scenario_and_option_is_named() -> None:
     def named(*pages: str) -> set[str]:
         return {name for page in pages for name in re.findall(r"`([\w-]+)[`:]", prose(f"docs/{page}.md"))}
 
-    for group, page in ("env", "scenarios"), ("market", "games"):
+    for group, page, page_of_subfolders in ("env", "scenarios", "scenarios"), ("market", "games", "paper"):
         assert set(names(group)) - set(legacy_names(group)) <= named(page)
-        assert all(f"`conf/{group}/{folder.name}`" in prose("docs/legacy.md") for folder in (ROOT / "conf" / group).glob("*/"))
-    assert set(legacy_names("market")) <= named("legacy")
+        text = prose(f"docs/{page_of_subfolders}.md")
+        assert all(f"`conf/{group}/{folder.name}`" in text for folder in (ROOT / "conf" / group).glob("*/"))
+    assert set(legacy_names("market")) <= named("paper")
     assert {*names("agents"), *names("tracking")} <= named("training", "policies")
-    assert set(list_policies.LEGACY) <= named("legacy") and set(list_policies.PURPOSES) <= named("policies")
+    assert {*list_policies.LEGACY, *list_policies.PURPOSES} <= named("policies")
 
 
 def test_generated_content_is_up_to_date() -> None:

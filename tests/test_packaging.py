@@ -49,7 +49,11 @@ def imported(*folders: str) -> set[str]:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return copy_checkout(tmp_path_factory.mktemp("source"))
+    """Copy the checkout, with a file that an earlier build has left behind."""
+    folder = copy_checkout(tmp_path_factory.mktemp("source"))
+    (folder / "build/lib").mkdir(parents=True)
+    (folder / "build/lib/wwwserve.pth").touch()
+    return folder
 
 
 @pytest.fixture(scope="module", params=["", "node"], ids=["whole", "node"])

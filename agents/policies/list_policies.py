@@ -26,7 +26,7 @@ METRIC = "slo_attainment"
 PURPOSES = {name: purpose for game in GAMES for name, purpose in game.policies.items()}
 """The shipped policies that are current."""
 LEGACY = tuple(name for game in GAMES for name in game.older_policies)
-"""The other shipped policies, which docs/legacy.md describes."""
+"""The other shipped policies, which docs/policies.md describes."""
 
 
 class Entry(NamedTuple):
@@ -132,7 +132,7 @@ def _list_current(found: Sequence[Entry]) -> int:
             shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, cell(entry.score, ".3f"))
     shown.caption = quote_note(entry.name for entry in found if quote_on(entry.card).kind.has_weights and entry.name not in LEGACY)
     show(shown)
-    print(f"For older releases and published experiments (docs/legacy.md): {', '.join(LEGACY)}")
+    print(f"For older markets and published experiments (docs/policies.md): {', '.join(LEGACY)}")
     print("`wwwserve policies list --all` shows how each policy was trained.")
     return 0
 

@@ -39,7 +39,7 @@ def test_the_list_has_the_current_policies_then_the_users_own_and_only_names_the
     boasting: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert list_policies.main(["list"]) == 0
-    table, _, rest = capsys.readouterr().out.partition("docs/legacy.md")
+    table, _, rest = capsys.readouterr().out.partition("docs/policies.md")
     rows = [line.split()[1] for line in table.splitlines() if line.startswith("│")]
     shipped = {entry.name for entry in list_policies.entries(SHIPPED)}
     assert rows == [*(name for name in list_policies.PURPOSES if name in shipped), boasting.name]
