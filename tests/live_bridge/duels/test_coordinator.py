@@ -99,8 +99,8 @@ class FakeDelegationClient:
         self.runner.dispatch(PeersUpdated([news(peer, self.version) for peer in PEERS]))
         self.runner.dispatch(BalancesUpdated([["me", CREDIT, STAKE, 0, 0]]))
 
-    async def execute(self, job: InFlightRequest, sink: Any, rest: tuple[Any, ...]) -> str:
-        held = await self.wallet.hold(rest[0], 1, "work", job.id)
+    async def execute(self, job: InFlightRequest, sink: Any, peer: str) -> str:
+        held = await self.wallet.hold(peer, 1, "work", job.id)
         outcome = INTERRUPTED
         try:
             outcome = await self._answered(job)

@@ -345,7 +345,14 @@ def test_what_is_no_list_of_peers_is_none(tmp_path: Path) -> None:
 
 # -- greetings
 
-GOOD = {"id": "ab" * 20, "public": "cd" * 32, "network": NETWORK, "address": "http://127.0.0.1:1", "ledger": "http://127.0.0.1:1"}
+IDENTITY = {
+    "id": "ab" * 20,
+    "public": "cd" * 32,
+    "network": NETWORK,
+    "address": "http://127.0.0.1:1",
+    "ledger": "http://127.0.0.1:1",
+}
+GOOD = IDENTITY | {"settings": {}}
 
 
 async def greeted(answer: bytes, act: Callable[[str, HttpClient, AddressPolicy], Any]) -> Any:
@@ -365,11 +372,16 @@ async def test_a_node_says_who_it_is() -> None:
 
 
 @pytest.mark.parametrize(
-    "answer", [b"", b"<html>", b"[]", b"null", b'"x"', b"{}", *(orjson.dumps(GOOD | {key: 7}) for key in GOOD)]
+    "answer", [b"", b"<html>", b"[]", b"null", b'"x"', b"{}", *(orjson.dumps(GOOD | {key: 7}) for key in IDENTITY)]
 )
 async def test_what_answers_otherwise_is_no_node(answer: bytes) -> None:
     with pytest.raises(UserError, match="answers, but not as a node of this version"):
         await greeted(answer, lambda url, client, guard: fetch_peer_info(client, guard, url, NETWORK))
+
+
+async def test_a_node_that_states_no_settings_is_too_old_to_join() -> None:
+    with pytest.raises(UserError, match="runs release 0.10.0 or older"):
+        await greeted(orjson.dumps(IDENTITY), lambda url, client, guard: fetch_peer_info(client, guard, url, NETWORK))
 
 
 async def test_a_node_that_is_still_starting_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,6 +27,7 @@ from tests.live_bridge.tools.helpers import lines_of
 
 PAGES: dict[str, Any] = {
     "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"}
+    | {"policy_version": {"name": "local_only", "checksum": None}}
     | {"id": "a", "balances": {"credit": 3, "stake": 0}, "credit_status": "low"}
     | {"faults": {"disk": "make room", "users": "ann does not answer"}},
     "/peer/v1/info": {
@@ -35,6 +36,7 @@ PAGES: dict[str, Any] = {
         "network": "wwwserve",
         "address": "http://127.0.0.1:1",
         "ledger": "http://127.0.0.1:1",
+        "settings": {},
     },
 }
 
@@ -73,9 +75,8 @@ async def test_each_check_says_what_to_do(
         "users": "ann",
     }
     assert {name: way_out in wrong[name] for name, way_out in ways_out.items()} == dict.fromkeys(wrong, True)
-    monkeypatch.setitem(
-        PAGES, "/status", {**PAGES["/status"], "policy": "constant:4-0-4", "actions": {"paper": 3}, "controller": "paper"}
-    )
+    running = {"policy": "constant:4-0-4", "policy_version": {"name": "constant:4-0-4", "checksum": None}}
+    monkeypatch.setitem(PAGES, "/status", PAGES["/status"] | running | {"actions": {"paper": 3}, "controller": "paper"})
     assert "paper's rules replace it" in (await lines_of(settings | {"policy": "constant:4-0-4"}, capsys))["policy"]
     handed_over = {"controller": "policy", "handover": {"explanation": "the default provider decides"}}
     monkeypatch.setitem(PAGES, "/status", PAGES["/status"] | handed_over)

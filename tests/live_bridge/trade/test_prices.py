@@ -45,7 +45,7 @@ def seller_with(**limits):
 
 
 def ask_of(seller, *, is_per_token=False):
-    return seller.ask("ann", OFFER, Coverage(is_per_token=is_per_token), {"m": 4096}, on.Price(OFFER.id, [*RATES], 0))
+    return seller.ask("ann", OFFER, Coverage(is_per_token, max_prompt=1000), {"m": 4096}, on.Price(OFFER.id, [*RATES], 0))
 
 
 def bounds_for(body=b"{}"):
@@ -101,7 +101,7 @@ def test_the_owners_prices_replace_or_raise_those_of_the_policy():
 def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, price):
     offer = OFFER._replace(prompt_tokens=100_000, has_deadline=has_deadline)
     ask = seller_with()[0].ask(
-        "ann", offer, Coverage(is_per_token=False), {"m": 4096}, on.Price(offer.id, [0.01, rate, 0.0, 1e-3], 0)
+        "ann", offer, Coverage(max_prompt=100_000), {"m": 4096}, on.Price(offer.id, [0.01, rate, 0.0, 1e-3], 0)
     )
     buyer = Buyer(TradeSettings(), OPEN, memory_books(), Mock())
     assert ask.expected_price(100_000, 50) == price and not buyer.rejection_reason("m", ask, has_deadline=has_deadline)
@@ -116,7 +116,9 @@ def test_a_buyer_compares_asks_for_the_whole_forecast_even_beyond_max_tokens(for
 
 def test_a_fixed_part_spread_over_tokens_does_not_grow_beyond_max_tokens():
     offer = OFFER._replace(forecast_tokens=1000, max_tokens=10)
-    ask = seller_with()[0].ask("ann", offer, Coverage(is_per_token=True), {"m": 4096}, on.Price(offer.id, [*RATES], 0))
+    ask = seller_with()[0].ask(
+        "ann", offer, Coverage(is_per_token=True, max_prompt=1000), {"m": 4096}, on.Price(offer.id, [*RATES], 0)
+    )
     buyer = Buyer(TradeSettings(max_price=[TokenPrice(prompt=1e3, output=1e3)]), OPEN, memory_books(), Mock())
     request = FACTS._replace(forecast=1000, most=10)
     assert buyer.expected_price(ask, request) == ask.max_micro / 1e6
@@ -217,7 +219,7 @@ def test_absurd_values_give_finite_bounds(value):
 
 def test_a_long_answer_without_a_deadline_earns_the_policys_rates():
     offer = OFFER._replace(max_tokens=100_000, has_deadline=False)
-    ask = seller_with()[0].ask("ann", offer, Coverage(), {"m": 0}, on.Price(offer.id, [*RATES], 0))
+    ask = seller_with()[0].ask("ann", offer, Coverage(max_prompt=1000), {"m": 0}, on.Price(offer.id, [*RATES], 0))
     assert ask.expected_price(100, 100_000) == 10.011
 
 
