@@ -24,6 +24,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
+from live_bridge.deployment.market import store_market
 from live_bridge.deployment.protections import PROTECTIONS, protection_warnings, record_protections
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.user_code import are_unchanged, fresh_imports
@@ -84,7 +85,6 @@ class Node:
         self,
         settings: NodeSettings,
         read_settings: Callable[[], NodeSettings],
-        market_reason: str = "as set",
         pending_join: "PendingJoin | None" = None,
         given_keys: Callable[[], Container[str]] = frozenset,
     ) -> None:
@@ -92,7 +92,7 @@ class Node:
         self._given_keys = given_keys
         self.settings = settings
         self._read_settings = read_settings
-        self._market = {"market": settings.market, "market_reason": market_reason}
+        self._market = {"market": settings.market, "market_reason": settings.setup.market.reason if settings.setup else ""}
         self._data_dir = Path(settings.data_dir)
         self._stop, self._hang_up = asyncio.Event(), asyncio.Event()
         self._tasks: set[asyncio.Future[object]] = set()
@@ -340,6 +340,7 @@ class Node:
     def _remember(self, settings: NodeSettings) -> None:
         """Store what the next start compares its settings with. A start that fails stores nothing."""
         try:
+            store_market(settings, self._deployment.terms)
             record_protections(settings, self._given_keys())
             self.fleet.save_description()
         except (OSError, ConfigError) as error:

@@ -13,7 +13,7 @@ from wwwserve.conf import flatten
 
 _OF_COMMANDS = ("listen", "advertise", "network", "service_tier", "api.keys_file", "slo_s.", "tls.", "ledger.")
 """Prefixes of the keys that commands use. A policy or profile is not among them, so its files need not exist any more."""
-_OF_CARDS = ("market", "slo_s.", "ttft_s.", "tpot_s.", "service_tier")
+_OF_CARDS = ("slo_s.", "ttft_s.", "tpot_s.", "service_tier")
 """Where the last run had the default of these, a card must not replace it."""
 _REAL_TIME = {"time_scale": 1.0}
 """A command runs no market clock, and a network's faster one is only valid with the node's fake engines."""

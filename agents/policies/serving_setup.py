@@ -1,19 +1,15 @@
-"""Resolves how a policy is served: market, role, decision interval, reserve and limits.
-
-A command that runs nodes keeps its released defaults, and follows more of the policy's card with `capacity.as_trained`.
-"""
+"""Resolves how a policy is served: its role, decision interval, objectives, reserve and limits."""
 
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Literal, NamedTuple, Self
 
 from wwwserve.agents.policies.registry import CARD_FILE, advised_make_or_buy, advised_reserve, folder_of, read_card, sets_prices
 from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, training_in
 from wwwserve.conf import ConfigError
-from wwwserve.conf.market_choice import DEFAULT_MARKETS, MarketChoice, choose_market
-from wwwserve.games import game_of
+from wwwserve.games import OPEN
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
@@ -36,6 +32,31 @@ OF_LIMITS = {
     "reject_set_back": "limits.reject_set_back",
 }
 """The keys of a scenario's `limits`, and the same settings of a node."""
+
+
+_REASONS = {
+    "given": "as set",
+    "invite": "the terms of the network",
+    "network": "the terms of the network",
+    "folder": "the terms of the data folder",
+    "last run": "the terms of the data folder",
+    "card": "the terms of the policy's training",
+    "default": "the default",
+}
+
+
+class MarketChoice(NamedTuple):
+    name: str  # in conf/market, or a file
+    source: Literal["given", "invite", "network", "folder", "last run", "card", "default"]
+
+    @property
+    def is_set(self) -> bool:
+        """Whether the owner has chosen these terms, now or earlier. Others give way to those of a card."""
+        return self.source in ("given", "invite", "folder")
+
+    @property
+    def reason(self) -> str:
+        return _REASONS[self.source]
 
 
 @dataclass(frozen=True)
@@ -64,6 +85,19 @@ class PolicyCard:
         """Ask only where it matters: the check may import the operator's code, warn, or raise PolicyError for an unknown name."""
         return self.price_check is not None and self.price_check(self.name)
 
+    @property
+    def market(self) -> str | None:
+        """The terms of its training, as `read_terms` takes them."""
+        training = self.training or self.fleet_training
+        if training is None:
+            return None
+        return training.market_name or str((folder_of(self.name) or Path()).absolute() / CARD_FILE)
+
+    @property
+    def is_served_as_trained(self) -> bool:
+        """The default of `capacity.as_trained`. The default provider is made for a node's limits, and others hand over to it."""
+        return bool(self.training or self.fleet_training) and folder_of(self.name) != folder_of(OPEN.policy)
+
 
 @dataclass(frozen=True)
 class Engines:
@@ -81,39 +115,35 @@ class Setup:
     settings: dict[str, Any] = field(default_factory=dict)  # to add, by full key: a node's, or a scenario's for a local market
     training: Training | None = None  # whose market and scenario the command follows
     adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
-    policy: str | None = None  # the default that a node has chosen; None = the user has named one
     make_or_buy: bool | None = None  # the advice on that limit that a node follows, unless its owner sets it
+    trades: bool = True  # False = the node is on its own
+    patient_tiers: frozenset[str] = frozenset()  # whose objectives come from the card: they guide, and are no deadlines
 
 
 def node_setup(
-    card: PolicyCard | None,
-    given: Mapping[str, Any],
-    stored: str | None = None,
-    *,
-    is_public: bool = False,
-    default_market: str | None = None,
-    engines: Engines = Engines(),
+    card: PolicyCard | None, given: Mapping[str, Any], market: MarketChoice, *, trades: bool = True, engines: Engines = Engines()
 ) -> Setup:
-    """Return a node's market, and the settings that its owner has left open.
+    """Return the settings that a node's owner has left open.
 
     card     of the policy that the owner has named
     given    the owner's settings by full key, which always win
-    stored   the market of an invite or a data folder
+    trades   False = the node is on its own, so it is no provider unless its owner sets the cost of a miss
     errors   ConfigError
     """
-    command = "serve --public" if is_public else "serve"
-    market = _node_market(command, card, given, stored, default_market or DEFAULT_MARKETS["serve"])
-    followed = (card.training or card.fleet_training) if card and given.get(AS_TRAINED) else None
+    settings: dict[str, Any] = {}
+    if given.get(AS_TRAINED) is None:
+        settings[AS_TRAINED] = card is not None and card.is_served_as_trained
+        given = {**given, **settings}
+    followed = (card.training or card.fleet_training) if card and given[AS_TRAINED] else None
     terms = followed.terms if followed and market.source == "card" else read_terms(market.name)
-    settings = _role(card, terms, given, engines)
-    if "decision_interval_s" not in given and (engines.may_release or MISS_COST in settings or given.get(MISS_COST)):
+    settings |= _role(card, terms, given, engines, trades=trades)
+    is_provider = MISS_COST in settings or bool(given.get(MISS_COST))
+    if "decision_interval_s" not in given and (engines.may_release or is_provider):
         settings["decision_interval_s"] = ELASTIC_INTERVAL_S
     if card and followed:
-        trained = _trained_settings(
-            card, followed, terms, given, engines, is_provider=MISS_COST in settings or bool(given.get(MISS_COST))
-        )
+        trained = _trained_settings(card, followed, terms, given, engines, is_provider=is_provider)
         settings |= {key: value for key, value in trained.items() if not _is_given(key, given)}
-    return Setup(market, terms, settings, followed, make_or_buy=card.make_or_buy if card and followed else None)
+    return Setup(market, terms, settings, followed, make_or_buy=card.make_or_buy if card and followed else None, trades=trades)
 
 
 def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
@@ -128,36 +158,16 @@ def _is_given(key: str, given: Mapping[str, Any]) -> bool:
     return key in given or key.partition(".")[0] in given
 
 
-def _node_market(command: str, card: PolicyCard | None, given: Mapping[str, Any], stored: str | None, default: str) -> MarketChoice:
-    """Without `as_trained`, only the founder of a new invite-only network follows a card."""
-    cards = {}
-    if card and given.get(AS_TRAINED):
-        if training := card.training or card.fleet_training:
-            cards[card.name] = training.market_name or str((folder_of(card.name) or Path()).absolute() / CARD_FILE)
-        elif market := _market_of_rule(card):
-            cards[card.name] = market
-    elif card and card.training and command == "serve --public":
-        competes = card.training.market.get("payment") or (card.training.is_elastic and card.training.is_selfish)
-        cards[card.name] = game_of(card.training.market).market if competes else default
-    return choose_market(
-        command, explicit=given.get("market"), stored=stored, cards=cards, default=default if command == "serve" else None
-    )
-
-
-def _market_of_rule(card: PolicyCard) -> str | None:
-    if card.sets_prices:
-        return "open"
-    return "elastic" if card.name.partition(":")[0] == "merit_order" else None
-
-
-def _role(card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any], engines: Engines) -> dict[str, Any]:
+def _role(
+    card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any], engines: Engines, *, trades: bool
+) -> dict[str, Any]:
     """Give a provider of an elastic market the cost of a miss that its policy was trained with, and a target.
 
     Its only engine may be released, unless the operator has named a target. Without any target, it has no other limits either.
     """
     as_trained, training = given.get(AS_TRAINED), card.training if card else None
     settings: dict[str, Any] = {}
-    if terms.elastic and not (given.get(MISS_WORTH) or given.get(MISS_COST)):
+    if trades and terms.elastic and not (given.get(MISS_WORTH) or given.get(MISS_COST)):
         if training and training.is_elastic and (training.is_selfish or as_trained):
             settings[MISS_COST] = training.weights.miss_cost
         elif terms.payment and (card is None or card.sets_prices):
@@ -175,8 +185,8 @@ def _role(card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any]
 def _trained_settings(
     card: PolicyCard, training: Training, terms: MarketConfig, given: Mapping[str, Any], engines: Engines, *, is_provider: bool
 ) -> dict[str, Any]:
-    """Return the settings of a node that a card states."""
-    settings = _objectives(training.env, given)
+    """Return the settings of a node that a card states, except those by which it would reject a request."""
+    settings = {} if given.get("limits.reject_late") else _objectives(training.env, given)
     if interval_s := training.env.get("decision_interval_s"):
         settings["decision_interval_s"] = interval_s
     if training.is_elastic and engines.are_fake:
@@ -191,15 +201,7 @@ def _trained_settings(
         rate = default_miss_cost(terms, 1.0) / training.weights.miss_cost
         if terms.payment and not given.get(MISS_COST) and not math.isclose(rate, DEFAULT_RATE):
             settings["ledger.credits_per_unit"] = rate
-    if limits.get("reject_set_back") and _has_admission(settings | dict(given)):
-        settings["limits.reject_set_back"] = True
     return settings
-
-
-def _has_admission(settings: Mapping[str, Any]) -> bool:
-    if settings.get("limits.admission") is not None:
-        return bool(settings["limits.admission"])
-    return any(value for key, value in settings.items() if key.startswith(("ttft_s", "tpot_s")))
 
 
 def _objectives(env: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
@@ -255,22 +257,20 @@ def _fleet_limits(door: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str
 def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], scenario: Mapping[bool, Mapping[str, Any]]) -> Setup:
     """Return the market of `compare`, `up` or `check`, and the settings that the user has left open.
 
-    cards      of the named policies; the first with a training sets the market, or else a rule that needs one
+    cards      of the named policies; the first with a training sets the scenario
     given      the user's settings by full key, which always win
     scenario   by whether its market is elastic; empty = that of the card
     errors     ConfigError
     """
-    training = next((card.training for card in cards if card.training), None)
-    markets = {card.name: game_of(card.training.market).market for card in cards if card.training}
-    markets = markets or {card.name: "open" for card in cards if card.sets_prices}
-    markets |= {card.name: "elastic" for card in cards if _market_of_rule(card) == "elastic"}
-    market = choose_market("compare", explicit=given.get("market"), cards=markets)
+    trained = [card for card in cards if card.training]
+    training = trained[0].training if trained else None
+    market = MarketChoice(given["market"], "given") if "market" in given else _market_of_cards(trained)
     terms = read_terms(market.name)
     is_elastic = bool(given.get("market.elastic", terms.elastic))
     env = scenario.get(is_elastic, training.env if training else {})
     own = env.get("limits") or {}
-    stated = own.get("as_trained") or (training and (training.env.get("limits") or {}).get("as_trained"))
-    as_trained = bool(given.get("env.limits.as_trained", stated))
+    is_usual = any(card.is_served_as_trained for card in trained) and not _removals_of_target(given, as_trained=True)
+    as_trained = bool(given.get("env.limits.as_trained", own.get("as_trained") or is_usual))
     if not is_elastic or env.get("front_door") or not (as_trained or terms.payment or (training and training.is_selfish)):
         return Setup(market, terms, {}, training)
     sets_reserve = bool(scenario) and own.get("reserve") not in (FORMULA, None)
@@ -288,13 +288,33 @@ def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], sc
     return Setup(market, terms, settings, training, adviser if limits else None)
 
 
+def _market_of_cards(trained: Sequence[PolicyCard]) -> MarketChoice:
+    if not trained:
+        return MarketChoice(OPEN.market, "default")
+    first, *others = trained
+    assert first.training is not None
+    assert first.market is not None
+    for card in others:
+        if card.training and (difference := card.training.market_difference(first.training.terms)):
+            raise ConfigError(
+                f"command line: {first.name} was trained in market={first.market}, and {card.name} in market={card.market}, "
+                f"with {difference}; choose the terms for both with market=NAME"
+            )
+    return MarketChoice(first.market, "card")
+
+
+def _removals_of_target(given: Mapping[str, Any], *, as_trained: bool) -> list[str]:
+    """Return the given keys that leave providers without a target."""
+    goals = () if NODE_WORD + TARGET in given else (MISS_WORTH,) if as_trained else (MISS_WORTH, MISS_COST)
+    keys = [NODE_WORD + key for key in goals if NODE_WORD + key in given]
+    return keys + [key for key in ("env.limits", "env.limits.target_attainment") if key in given and given[key] is None]
+
+
 def _limits_of_nodes(own: Mapping[str, Any], given: Mapping[str, Any], advised: str | None, *, as_trained: bool) -> dict[str, Any]:
     """Return the limits that make simulated providers play like the nodes, by default like those of `serve`."""
     limits = {key: given[NODE_WORD + setting] for key, setting in OF_LIMITS.items() if NODE_WORD + setting in given}
     has_target = "target_attainment" in limits
-    goals = () if has_target else (MISS_WORTH,) if as_trained else (MISS_WORTH, MISS_COST)
-    without_target = [NODE_WORD + key for key in goals if NODE_WORD + key in given]
-    without_target += [key for key in ("env.limits", "env.limits.target_attainment") if key in given and given[key] is None]
+    without_target = _removals_of_target(given, as_trained=as_trained)
     if without_target and as_trained:
         raise ConfigError(f"command line: {without_target[0]} removes the target, which as_trained needs; leave out one of them")
     if without_target:

@@ -87,6 +87,12 @@ def _shown(value: object) -> str:
     return f"{value:g}" if isinstance(value, float) else str(value)
 
 
+def shipped_name(terms: MarketConfig) -> str | None:
+    """Return the file of conf/market that has these terms."""
+    candidates = game_of(asdict(terms)).market, *names("market")
+    return next((name for name in candidates if load_checked(MarketConfig, "market", name) == terms), None)
+
+
 def config_in(card: Mapping[str, Any]) -> Training | None:
     """Return None for a card without these settings."""
     match card:

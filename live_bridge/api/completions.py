@@ -84,6 +84,7 @@ class CompletionsHandler:
         self._models = models
         self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
+        self._patient_tiers = {*map(TIER_NAMES.index, node.settings.setup.patient_tiers if node.settings.setup else ())}
         self._resumes = node.settings.api.resume_streams
         self.sizer = RequestSizer(node.runner, engine_client)
         self._market = Market(node, engine_client, delegation_client, models, self.failover)
@@ -176,7 +177,8 @@ class CompletionsHandler:
             job.engines = (holder.index,) if holder else self.engine_client.engines.able(facts.model, facts.context_tokens)
             job.is_pinned = is_pinned or (job.path not in PATHS and not peers)
         sheds = self._settings.limits.reject_late and not self._may_wait_for_start(job)
-        job.is_patient = not (facts.names_tier or sheds or (user and user.tier is not None))
+        asks_for_deadline = facts.names_tier or sheds or (user and user.tier is not None)
+        job.is_patient = not asks_for_deadline or facts.tier in self._patient_tiers
         return job
 
     def _may_wait_for_start(self, job: InFlightRequest) -> bool:

@@ -17,6 +17,7 @@ from live_bridge.scheduler.user_quote import import_payment_rule
 from wwwserve.agents.policies.handover import Standby, why_no_handover
 from wwwserve.agents.policies.input_drift import why_outside_alone
 from wwwserve.agents.policies.policy import LoadedPolicy, card_of
+from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
 from wwwserve.market.quote_function import Kind, UserQuote
 
@@ -78,10 +79,12 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
     terms = load_terms(settings.market)
     settings.trade.check(terms)
     policy = load_policy(settings.policy, settings.decision_interval_s, seed)
-    policy.adapt(terms)
+    is_on_its_own = settings.setup is not None and not settings.setup.trades
+    policy.adapt(terms.without_payment() if is_on_its_own else terms)
     reserve = settings.capacity.reserve_model if settings.reserve_target else None
     warnings = [*policy_warnings(policy, settings, terms)]
-    if settings.capacity.as_trained and (obstacle := _why_never_handed_over(policy, settings, terms)):
+    is_asked_for = settings.capacity.as_trained and not settings.is_derived(AS_TRAINED)
+    if is_asked_for and (obstacle := _why_never_handed_over(policy, settings, terms)):
         warnings.append(f"{policy.name} never hands over outside its training, since {obstacle}")
     standby = standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None
     if standby and (reason := why_outside_alone(card_of(policy.policy))) and _is_alone(settings):
@@ -118,8 +121,7 @@ def _is_alone(settings: NodeSettings) -> bool:
         return False
     usual = defaults()
     is_prepared = settings.network != usual["network"] or settings.peers.allowed_networks != usual["peers"]["allowed_networks"]
-    expects_peers = settings.join or settings.is_invite_only or settings.ledger.url or settings.advertise or is_prepared
-    return settings.is_closed_to_peers or not (expects_peers or load_known_peers(Path(settings.data_dir)))
+    return settings.is_closed_to_peers or not (settings.expects_peers or is_prepared or load_known_peers(Path(settings.data_dir)))
 
 
 def _why_never_handed_over(policy: LoadedPolicy, settings: NodeSettings, terms: MarketConfig) -> str | None:

@@ -8,14 +8,18 @@ from typing import Any
 import orjson
 
 from live_bridge.config import DESCRIPTION_FILE, OF_ALL_ENGINES, NodeSettings, defaults, engine_profile
+from live_bridge.deployment.setup import ROUTER_POLICY
 from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
 from live_bridge.private_files import write_private
 from wwwserve.agents.policies.registry import names_path
-from wwwserve.conf import YAML
+from wwwserve.agents.policies.serving_setup import AS_TRAINED
+from wwwserve.conf import YAML, with_value
 from wwwserve.conf.roofline import absolute, is_description
 from wwwserve.reserve_model import NAMED_RESERVES
 
+UNSTATED = {"policy": ROUTER_POLICY, AS_TRAINED: False}
+"""What a description means by leaving out these settings."""
 _PATHS = {"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"}
 
 
@@ -53,7 +57,12 @@ def describe_settings(settings: NodeSettings) -> dict[str, Any]:
     """Return the settings that differ from the defaults, with absolute paths and without an invite. They list no engines."""
     values = asdict(settings) | {"join": settings.join_urls, "engines": []}
     values["engine"] = {key: values["engine"][key] for key in OF_ALL_ENGINES if key != "replicas"}
-    return _changed(values, defaults()) | {"data_dir": str(Path(settings.data_dir).absolute())}
+    usual = defaults()
+    for key, value in UNSTATED.items():
+        usual = with_value(usual, key, value)
+    if settings.setup and settings.setup.market.source != "given":  # the folder has these terms
+        del values["market"]
+    return _changed(values, usual) | {"data_dir": str(Path(settings.data_dir).absolute())}
 
 
 def describe_engine(settings: NodeSettings) -> dict[str, Any]:

@@ -82,7 +82,7 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         never_forwards=never_forwards(settings.policy),
         always_keeps_reserve=bool(settings.reserve_target),
         make_or_buy=make_or_buy_of(settings)[0],
-        as_trained=capacity.as_trained and not was_trained_under_limits(read_card(folder) if folder else {}),
-        formula_inside=capacity.as_trained and capacity.reserve_name in (FORMULA, FALLBACK),
+        as_trained=bool(capacity.as_trained) and not was_trained_under_limits(read_card(folder) if folder else {}),
+        formula_inside=bool(capacity.as_trained) and capacity.reserve_name in (FORMULA, FALLBACK),
         checks_prices=capacity.check_prices,
     )

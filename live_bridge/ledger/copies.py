@@ -7,7 +7,7 @@ from pathlib import Path
 
 from live_bridge.identity import Identity
 from live_bridge.ledger.chain import ChainEntry, Genesis
-from live_bridge.ledger.local import FILE, KEY
+from live_bridge.ledger.own_ledger import FILE, KEY
 
 SECOND_FILE = "ledger-copy.sqlite"
 """The copy in a folder that had a ledger of its own before its node joined."""

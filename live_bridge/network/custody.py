@@ -19,7 +19,8 @@ from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, genesis_en
 from live_bridge.ledger.client import read_entries, read_json
 from live_bridge.ledger.copies import sync_file
 from live_bridge.ledger.credit import CreditLines
-from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
+from live_bridge.ledger.local import LocalLedger, open_ledger
+from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.store import StoreError
 from live_bridge.network.approvals import VoucherApprovals

@@ -17,7 +17,8 @@ from live_bridge.errors import SettingsError, UserError
 from live_bridge.factory import ledger_error, prepare_data_dir
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.ledger.chain import ChainError
-from live_bridge.ledger.local import KEY, open_ledger
+from live_bridge.ledger.local import open_ledger
+from live_bridge.ledger.own_ledger import KEY, make_way_for_settings
 from live_bridge.ledger.store import StoreError
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
@@ -196,7 +197,10 @@ def _check(settings: NodeSettings, folder: Path) -> None:
 
 async def _check_own_ledger(settings: NodeSettings) -> None:
     """A network that is founded on other terms than the ledger in its folder could never start."""
-    if Path(settings.data_dir, KEY).exists() and not is_pool(load_terms(settings.market)):
+    if is_pool(load_terms(settings.market)):
+        return
+    make_way_for_settings(settings)
+    if Path(settings.data_dir, KEY).exists():
         try:
             ledger = await open_ledger(settings, time.time, lambda _: None)
         except (StoreError, ChainError) as error:

@@ -6,7 +6,7 @@ from tempfile import mkdtemp
 
 from live_bridge.config import NETWORK_FILE, TERMS_FILE
 from live_bridge.errors import UserError
-from live_bridge.ledger import local, rate
+from live_bridge.ledger import own_ledger, rate
 from live_bridge.ledger.chain import Genesis, genesis_entry, read_genesis
 from live_bridge.ledger.copies import copy_path
 from live_bridge.ledger.sqlite import copy_file
@@ -53,9 +53,9 @@ def archive_network(data_dir: Path, roster: Roster) -> Path:
         genesis = read_genesis(roster.genesis.encode())
         _defer_open_escrows(data_dir, genesis)
         copy = copy_path(data_dir, genesis)
-        rename_ledger(copy, archive / local.FILE)
-        if copy.name == local.FILE and (data_dir / local.KEY).exists():  # of a former keeper or successor
-            (data_dir / local.KEY).rename(archive / local.KEY)
+        rename_ledger(copy, archive / own_ledger.FILE)
+        if copy.name == own_ledger.FILE and (data_dir / own_ledger.KEY).exists():  # of a former keeper or successor
+            (data_dir / own_ledger.KEY).rename(archive / own_ledger.KEY)
     return archive
 
 

@@ -13,7 +13,7 @@ from live_bridge.http.types import HttpError
 from live_bridge.ledger.audit import PAGE, AuditFailure, Pages, verify_transaction
 from live_bridge.ledger.chain import ChainEntry, Genesis, TransactionReceipt, genesis_entry
 from live_bridge.ledger.copies import copy_path, sync_file, synced_at
-from live_bridge.ledger.local import FILE, KEY
+from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.rate import OWN_FILE
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.sqlite import SqliteStore, archive_of, is_damaged

@@ -5,12 +5,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
+from live_bridge.config import MET_FILE
 from live_bridge.errors import SettingsError, UnreachableError, UserError
-from live_bridge.ledger.local import KEY
+from live_bridge.ledger.own_ledger import KEY
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.observability.status import NodeStatus
 from live_bridge.peers.clones import CloneError
-from live_bridge.peers.gossip import MET_FILE
 
 T = TypeVar("T")
 FIRST_BACKOFF_S = 0.5

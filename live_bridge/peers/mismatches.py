@@ -5,6 +5,7 @@ Peers' settings are not verified. They only lead to messages for the operator, a
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
@@ -12,12 +13,13 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import NodeSettings, TradeSettings
+from live_bridge.config import NodeSettings, TradeSettings, load_terms
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.ledger.chain import MICROSECONDS, Genesis
 from live_bridge.peers.directory import PeerRecord
 from live_bridge.trade.asks import MILLION, owners_rates
+from wwwserve.conf import ConfigError, names
 from wwwserve.market import membership
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import MICRO, MarketConfig
@@ -47,6 +49,18 @@ def shared_settings(settings: NodeSettings, terms: MarketConfig) -> dict[str, An
         **{f"market.{key}": value for key, value in asdict(terms).items()},
         **{f"slo_s.{tier}": getattr(settings.slo_s, tier) for tier in TIER_NAMES},
     }
+
+
+def shipped_market_in(theirs: object) -> str | None:
+    """Return the market of conf/market whose terms a peer has told, if a node can run it."""
+    if not isinstance(theirs, dict) or "market.quote_peers" not in theirs:
+        return None
+    for name in names("market"):
+        with suppress(ConfigError):
+            ours = {f"market.{key}": value for key, value in asdict(load_terms(name)).items()}
+            if not differing_terms(orjson.loads(orjson.dumps(ours)), theirs):
+                return name
+    return None
 
 
 def ledger_settings(genesis: Genesis) -> Settings:

@@ -28,12 +28,14 @@ from live_bridge.config import (
     is_pool,
     load_profile,
     load_terms,
+    merged_settings,
 )
-from live_bridge.deployment.last_market import keeps_last_market
 from live_bridge.deployment.loading import load_deployment
+from live_bridge.deployment.market import market_of_network
 from live_bridge.deployment.protections import protection_warnings
-from live_bridge.deployment.setup import node_settings
+from live_bridge.deployment.setup import completed
 from live_bridge.deployment.version import Version, reserve_version
+from live_bridge.engine.description import UNSTATED
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.limits import make_or_buy_report
@@ -82,13 +84,13 @@ def run(args: argparse.Namespace) -> int:
     if args.config is None and given.keys() <= {"data_dir"}:
         data_dir = data_folder(None, given.get("data_dir")).absolute()
         if stored := stored_overrides(data_dir):
-            given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
+            given = UNSTATED | {"decision_interval_s": defaults()["decision_interval_s"]} | stored  # so that none is derived again
             directory = working_directory(data_dir)
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
-        settings = node_settings(args.config, given, recalls_market=asyncio.run(keeps_last_market(args.config, given)))
-        return asyncio.run(examine(settings, given_keys(args.config, given)))
+        owners, chosen = merged_settings(args.config, given), given_keys(args.config, given)
+        return asyncio.run(examine(completed(owners, chosen, asyncio.run(market_of_network(owners))), chosen))
 
 
 async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:

@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import nullcontext, suppress
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -39,15 +40,11 @@ from live_bridge.tools.compare.metric_diff import rewards
 from live_bridge.tools.traffic.load_generator import LoadGenerator, RequestResult, repeated
 from live_bridge.tools.traffic.replay import run_result, targets_of
 from live_bridge.tools.traffic.scenario import FAILED, FINISHED, Episode, RequestSpec
+from wwwserve.agents.policies.training_terms import read_terms
 from wwwserve.conf import ConfigError
-from wwwserve.conf.market_choice import choose_market
-from wwwserve.conf.validation import warn_once
-from wwwserve.games import ELASTIC, OPEN, QUOTES
+from wwwserve.games import OPEN, game_of
 from wwwserve.market.action import TIER_NAMES
 
-GENERAL_POLICY = QUOTES.policy
-"""The default policy where options choose a scenario, a market or real engines."""
-POLICY_BY_MARKET = {game.market: game.policy for game in (OPEN, ELASTIC)}
 LOOK_S = 2.0
 """Wall-clock time between two tables."""
 GPU_STYLES = {"serving": "green", "released": "dim", "down": "bold red"}
@@ -73,7 +70,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--policy",
         metavar="NAME",
         help="a name or a folder, whose card sets the market and the scenario "
-        f"(default: {OPEN.policy}; {GENERAL_POLICY} with --scenario, real engines or market=NAME)",
+        f"(default: {OPEN.policy}, or the default policy of another market=NAME)",
     )
     parser.add_argument(
         "--data-dir", type=Path, metavar="FOLDER", help="keeps configs, logs and ledger (default: a temporary folder)"
@@ -100,13 +97,8 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _default_policy(args: argparse.Namespace) -> str:
-    given = staging.given_settings(args)
-    command = "up --scenario" if args.scenario or args.engine not in ("fake", "paced") or "env" in given else "up"
-    market = choose_market(command, explicit=given.get("market"), settings=given)
-    policy = POLICY_BY_MARKET.get(market.name, GENERAL_POLICY)
-    if market.source == "settings":
-        warn_once(f"policy: using {policy}, {market.reason}")
-    return policy
+    terms = read_terms(staging.given_settings(args).get("market", OPEN.market))
+    return game_of(asdict(terms)).policy
 
 
 async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path, duration_s: float, console: Console) -> int:

@@ -9,7 +9,8 @@ from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.identity import load
-from live_bridge.ledger.local import KEY, Ledger
+from live_bridge.ledger.local import Ledger
+from live_bridge.ledger.own_ledger import KEY
 from live_bridge.ledger.rate import FILE, OWN_FILE, SignedRate, own_rate, rate_conflicts, stored_rate
 
 _LOG = logging.getLogger(__name__)

@@ -25,7 +25,8 @@ from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, read_genes
 from live_bridge.ledger.client import PREFIX, read_entries, read_json, read_signed_by, read_view, read_vouchers
 from live_bridge.ledger.copies import copy_path, describe_age
 from live_bridge.ledger.credit import SignedBy
-from live_bridge.ledger.local import FILE, View, with_unbonded_stake
+from live_bridge.ledger.local import View, with_unbonded_stake
+from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.vouchers import FEE, ClearingResult, PresentedVoucher, Series, Voucher

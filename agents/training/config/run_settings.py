@@ -3,7 +3,7 @@
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Annotated
 
-from wwwserve.agents.policies.serving_setup import AS_TRAINED, PolicyCard, node_setup
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice, PolicyCard, node_setup
 from wwwserve.agents.policies.training_terms import Training
 from wwwserve.agents.training.config.settings import Agents, DrawnMarkets, Exported, FineTuning, Learner, QuoteSearch, Tracking
 from wwwserve.envs.config_files import Simulation
@@ -70,7 +70,7 @@ class RunSettings(Simulation):
     def served_reserve(self) -> str:
         """That of a node, unless the scenario has its own limits."""
         training = Training({"limits": vars(self.env.limits)}, asdict(self.market), is_selfish=True)
-        setup = node_setup(PolicyCard(self.title, training), {AS_TRAINED: True})
+        setup = node_setup(PolicyCard(self.title, training), {AS_TRAINED: True}, MarketChoice(self.title, "card"))
         return str(setup.settings.get("capacity.reserve", LEARNED))
 
     @property

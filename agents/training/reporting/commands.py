@@ -9,7 +9,7 @@ import yaml
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.registry import THIS_POLICY, member_folder
-from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, TARGET, Engines, PolicyCard, node_setup
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, TARGET, Engines, MarketChoice, PolicyCard, node_setup
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.reporting.advice import Advice
 from wwwserve.conf import names
@@ -42,7 +42,7 @@ def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advic
     if advice.policy == THIS_POLICY:
         return f"{_serve(f'{_as_argument(policy)} --as-trained', folder)} {engine}"
     card = replace(PolicyCard.read(str(policy)), reserve=advice.reserve)
-    settings = node_setup(card, {AS_TRAINED: True}, engines=Engines(are_fake=True)).settings
+    settings = node_setup(card, {AS_TRAINED: True}, MarketChoice(market, "card"), engines=Engines(are_fake=True)).settings
     del settings[MISS_COST]  # it follows the ledger's rate
     if settings[TARGET] == TARGET_ATTAINMENT and not settings["capacity.min_running"]:  # once set, it keeps the engine running
         del settings[TARGET], settings["capacity.min_running"]

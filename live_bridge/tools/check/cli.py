@@ -44,7 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--policy", metavar="FOLDER", help=f"its card sets market and reward (default: {OPEN_POLICY})")
     add("--fine-tune", action="store_true", help="first train --policy, or a shipped one, for these engines; run a control too")
-    add("--as-trained", action="store_true", help="limits only veto, and the policy hands over outside its training")
+    add("--as-trained", action="store_true", help="limits only veto, and the policy hands over (default: with a trained policy)")
     add("--training-seed", type=int, default=0, metavar="N", help="of --fine-tune; the episodes stay the same (default: 0)")
     add("--baseline", metavar="NAME", help="default: always_on, or paper in a market without GPU costs")
     source = parser.add_mutually_exclusive_group(required=True)

@@ -6,11 +6,9 @@
 import argparse
 import asyncio
 import json
-import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -34,7 +32,6 @@ from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, wit
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
-from wwwserve.games import game_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.served_limits import ADVISED
@@ -48,7 +45,7 @@ READY_S, LAUNCH_READY_S = 300.0, 900.0
 STOP_S = 20.0
 """Wall-clock s between a node's SIGTERM and SIGKILL."""
 SCENARIO, NODES = "wwwserve", 4
-"""The default scenario and its number of nodes."""
+"""The default scenario of a market whose GPUs cost nothing, and its number of nodes."""
 ELASTIC_SCENARIO = "waves"
 """The default scenario of an elastic market that no card names."""
 ELASTIC_NODES, ELASTIC_TIME_SCALE = 6, 15.0
@@ -111,13 +108,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--scenario",
         metavar="NAME",
-        help=f"of conf/env: providers, hardware, demand (default: that of the policy's card, else {SCENARIO})",
+        help=f"of conf/env: providers, hardware, demand (default: that of the policy's card, else {ELASTIC_SCENARIO})",
     )
     parser.add_argument(
         "--nodes",
         type=int,
         metavar="N",
-        help=f"number of nodes (default: {NODES}, or {ELASTIC_NODES} in an elastic market; all providers of a --scenario)",
+        help=f"number of nodes (default: {ELASTIC_NODES}, or {NODES} where GPUs cost nothing; all providers of a --scenario)",
     )
     parser.add_argument(
         "--engine",
@@ -148,7 +145,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--profiles", metavar="FILE,FILE", help="serving profiles by `live_bridge calibrate`, in turn (default: the scenario's)"
     )
     parser.add_argument(
-        "--as-trained", action="store_true", help="limits only veto, and a policy hands over outside its training; also in the twin"
+        "--as-trained",
+        action="store_true",
+        help="limits only veto, and a policy hands over outside its training, also in the twin (default: with a trained policy; "
+        "node.capacity.as_trained=false turns it off)",
     )
     parser.add_argument(
         "settings",
@@ -169,7 +169,7 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     kind = next((one["kind"] for one in engines if not _settings_of(one).is_fake), args.engine)
     fake = kind == "fake"
     args, as_trained = _without_switch(args)
-    chosen, trained, is_elastic = _market_and_scenario(args, policies, as_trained=as_trained)
+    chosen, trained, is_elastic = _market_and_scenario(args, policies, engines, as_trained=as_trained)
     usual_nodes, fake_time_scale = (ELASTIC_NODES, ELASTIC_TIME_SCALE) if is_elastic else (NODES, FAKE_TIME_SCALE)
     time_scale = args.time_scale if args.time_scale is not None else fake_time_scale if fake else 1.0
     errors = []
@@ -243,22 +243,17 @@ def _without_switch(args: argparse.Namespace) -> tuple[argparse.Namespace, bool 
     return argparse.Namespace(**vars(args) | {"settings": settings}), as_trained
 
 
-def _cards_to_follow(policies: Sequence[str], urls: Sequence[str], *, as_trained: bool) -> list[PolicyCard]:
-    """Leave out of the cards what must not choose the market."""
-    cards = [_card_to_follow(policy, as_trained=as_trained) for policy in policies]
-    training = next((card.training for card in cards if card.training), None)
-    releases = game_of(training.market).market in {"open", "elastic"} if training else any(card.sets_prices for card in cards)
-    if releases and (sleepless := [url for url in urls if not can_sleep(url)]):
-        sys.stderr.write(
-            f"warning: the policy releases engines, but {without_secrets(sleepless[0])} has no sleep mode, so this run "
-            f"does NOT use the policy's market and scenario; {SLEEP_ADVICE}, or give commands with --engines\n"
-        )
-        return [replace(card, training=None, price_check=None) for card in cards]
-    return cards
+def _unreleasable(urls: Sequence[str], engines: Sequence[dict[str, Any]]) -> str:
+    """Say why a node could not release its engine; empty if each can."""
+    if url := next((url for url in urls if not can_sleep(url)), None):
+        return f"{without_secrets(url)} has no sleep mode; {SLEEP_ADVICE}, or give commands with --engines"
+    if engine := next((engine for engine in engines if not _can_release(engine)), None):
+        return f"a node cannot stop {without_secrets(str(engine.get('url')))}; give it a launch_command, or `release: sleep`"
+    return ""
 
 
 def _market_and_scenario(
-    args: argparse.Namespace, policies: Sequence[str], *, as_trained: bool | None
+    args: argparse.Namespace, policies: Sequence[str], engines: Sequence[dict[str, Any]], *, as_trained: bool | None
 ) -> tuple[list[str], dict[str, dict[str, Any]], bool]:
     """Return the overrides that choose them, the groups that come from a card instead, and whether the market is elastic."""
     given = given_settings(args)
@@ -270,24 +265,29 @@ def _market_and_scenario(
     }
     if as_trained is not None:
         values[_AS_TRAINED[0]] = as_trained
-    cards = _cards_to_follow(policies, _list(args.urls), as_trained=bool(as_trained))
-    follows_scenario = any(card.training for card in cards) and not args.scenario and "env" not in given
+    cards = [*map(PolicyCard.read, policies)]
+    first = next((card for card in cards if card.training), None)
+    follows_scenario = first is not None and not _is_general(first) and not args.scenario and "env" not in given
     names = {True: args.scenario or ELASTIC_SCENARIO, False: args.scenario or SCENARIO}
     scenarios = {is_elastic: _scenario_values(given.get("env") or name) for is_elastic, name in names.items()}
     setup = local_market_setup(cards, values, {} if follows_scenario else scenarios)
     is_elastic = bool(values.get("market.elastic", load_terms(setup.market.name).elastic))
     if policies:
-        warn_once(str(setup.market))
+        warn_once(f"market: using market={setup.market.name}, {setup.market.reason}")
     words, trained, training = [], {}, setup.training
     if setup.market.source == "card" and training:
         trained["market"] = training.market
-    elif setup.market.source == "card":
+    elif setup.market.source == "default":
         words.append(f"market={setup.market.name}")
     if training and follows_scenario:
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
     else:
         words.append(f"env={names[is_elastic]}")
-    words += _choose_forecasts(trained.get("env") or scenarios[is_elastic], given, is_elastic=is_elastic)
+    env = trained.get("env") or scenarios[is_elastic]
+    if is_elastic and (reason := _unreleasable(_list(args.urls), engines)):
+        warn_once(f"all engines stay on, on the nodes and in the simulator, since {reason}")
+        words += [f"env.providers.{group}.releasable=0" for group in range(len(env.get("providers", ())))]
+    words += _choose_forecasts(env, given, is_elastic=is_elastic)
     words += [f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in setup.settings.items()]
     if setup.adviser:
         name = (folder_of(setup.adviser.name) or Path()).name
@@ -341,14 +341,10 @@ def can_sleep(url: str) -> bool:
         return False
 
 
-def _card_to_follow(policy: str, *, as_trained: bool) -> PolicyCard:
-    """Without `as_trained`, shipped policies of the markets without GPU costs run in the default market and scenario."""
-    card, folder = PolicyCard.read(policy), folder_of(policy)
-    if card.training is None or folder is None or folder.resolve().parent != (ROOT / FOLDER).resolve():
-        return card
-    if card.sets_prices:  # it was trained on many markets, and runs in the default one
-        return replace(card, training=None)
-    return card if card.training.is_elastic or as_trained else replace(card, training=None)
+def _is_general(card: PolicyCard) -> bool:
+    """Whether it is a shipped policy of the open market: those were trained on many scenarios, or on the default one."""
+    folder = folder_of(card.name)
+    return folder is not None and folder.resolve().parent == (ROOT / FOLDER).resolve() and card.sets_prices
 
 
 def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
@@ -447,7 +443,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
         values["ledger"]["credits_per_unit"] = max(load_terms(str(terms)).miss_price, 1e-9) / episode.reward.miss_cost
         if not {"capacity.miss_worth_s", "capacity.target_attainment"} & stage.overrides.keys():
             values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
-        release = engine.get("release", _release(engine)) if spec.releasable else "never"
+        release = engine.get("release", "sleep" if engine["kind"] == "fake" else "stop") if spec.releasable else "never"
         values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"]} | values["engine"] | {"release": release}
     for key, value in (_limits_of(spec, episode) | stage.overrides).items():
         values = with_value(values, key, value)
@@ -460,7 +456,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
 
 def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     """Return the settings that give a node the limits of its simulated provider."""
-    limits = spec.limits
+    limits: dict[str, Any] = {"as_trained": False} | spec.limits
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
@@ -475,19 +471,9 @@ def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     return settings
 
 
-def _release(engine: dict[str, Any]) -> str:
-    """Return how a provider of an elastic market releases this engine.
-
-    errors   ConfigError for one that the node cannot stop
-    """
-    if engine["kind"] == "fake":
-        return "sleep"
-    if engine["kind"] != "paced" and not any(map(engine.get, ("launch_model", "launch_command", "stop_command", "release"))):
-        raise ConfigError(
-            f"command line: an elastic market releases engines, but a node cannot stop {engine.get('url')}; "
-            "use --launch-model, or --engines FILE with a launch_command for each, or set market=quotes"
-        )
-    return "stop"
+def _can_release(engine: dict[str, Any]) -> bool:
+    ways = "launch_model", "launch_command", "stop_command", "release"
+    return engine["kind"] in ("fake", "paced") or any(map(engine.get, ways))
 
 
 def engine_of(config: ClusterConfig, i: int) -> dict[str, Any]:

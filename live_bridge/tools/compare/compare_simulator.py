@@ -35,6 +35,7 @@ from live_bridge.tools.traffic.replay import LiveRun, members_of, processes, rep
 from live_bridge.tools.traffic.scenario import DEMAND_COLUMNS, Episode, RunResult
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.games import OPEN
 from wwwserve.packages import version
 from wwwserve.plotting import optional_figure
 
@@ -50,7 +51,7 @@ def clients_note_of(*runs: LiveRun) -> str:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--policies", default="paper,local_only,ppo_general", metavar="A,B", help="default: %(default)s")
+    parser.add_argument("--policies", default=f"{OPEN.policy},always_on", metavar="A,B", help="default: %(default)s")
     parser.add_argument(
         "--repetitions", type=int, default=1, metavar="N", help="live runs of each policy; more reduce the noise (default: 1)"
     )

@@ -9,7 +9,7 @@ import time
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
-from live_bridge.ledger.local import KEY
+from live_bridge.ledger.own_ledger import KEY
 from live_bridge.network.roster import Roster
 
 LOG = logging.getLogger(__name__)

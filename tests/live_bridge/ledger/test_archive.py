@@ -13,7 +13,7 @@ from live_bridge.cli import main as command
 from live_bridge.ledger import sqlite
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure, audit_store, audit_url
-from live_bridge.ledger.local import FILE
+from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Pay

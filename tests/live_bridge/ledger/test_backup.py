@@ -14,7 +14,8 @@ from live_bridge.cli import main as command
 from live_bridge.deployment.setup import node_settings
 from live_bridge.ledger import sqlite
 from live_bridge.ledger.audit import audit_store
-from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
+from live_bridge.ledger.local import LocalLedger, open_ledger
+from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner

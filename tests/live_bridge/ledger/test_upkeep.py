@@ -13,7 +13,8 @@ from live_bridge.deployment.setup import node_settings
 from live_bridge.identity import Identity
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.chain import ChainError, from_json, genesis_entry, is_signed, read_genesis, sign_receipt, to_json
-from live_bridge.ledger.local import FILE, LocalLedger, open_store, start_ledger
+from live_bridge.ledger.local import LocalLedger, open_store, start_ledger
+from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore, StoreError
 from live_bridge.ledger.transactions import Pay, Settle, TransactionSigner

@@ -11,7 +11,7 @@ from live_bridge.identity import Identity
 from live_bridge.ledger.audit import AuditFailure
 from live_bridge.ledger.chain import NOTHING, genesis_entry, hash_chained, make_genesis
 from live_bridge.ledger.copies import SECOND_FILE, copy_path, sync_file
-from live_bridge.ledger.local import FILE, KEY
+from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore

@@ -12,7 +12,8 @@ from live_bridge.config import TradeSettings, load_terms
 from live_bridge.execution.framing import Decoder, Delivery, Encoder
 from live_bridge.identity import load
 from live_bridge.ledger import sqlite
-from live_bridge.ledger.local import FILE, LocalLedger
+from live_bridge.ledger.local import LocalLedger
+from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.trade import statement

@@ -1,0 +1,176 @@
+"""Chooses a node's market, and keeps its terms in the data folder."""
+
+import asyncio
+import json
+import os
+import shlex
+from contextlib import suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from live_bridge.config import (
+    DESCRIPTION_FILE,
+    MET_FILE,
+    NETWORK_FILE,
+    QUOTES_MARK,
+    TERMS_FILE,
+    TRAINED_TERMS_FILE,
+    NodeSettings,
+    is_pool,
+    load_terms,
+)
+from live_bridge.errors import UserError
+from live_bridge.ledger.own_ledger import KEY, fits_terms, has_other_accounts
+from live_bridge.private_files import write_private
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice, PolicyCard
+from wwwserve.agents.policies.training_terms import read_terms, shipped_name
+from wwwserve.conf import ConfigError
+from wwwserve.games import OPEN, game_of
+from wwwserve.market.market_config import MarketConfig
+
+_ASKING_S = 5.0
+"""Wall-clock seconds for which a start waits for the terms of the network that it joins by URL."""
+
+
+def choose_market(settings: NodeSettings, card: PolicyCard | None, of_network: str | None = None) -> MarketChoice:
+    """Return the market that is given, else that of the network or the folder, else that of the card, else the open one.
+
+    of_network   what `market_of_network` has found
+    errors       ConfigError for a policy that cannot play the network's game
+    """
+    if settings.market:
+        return MarketChoice(settings.market, "given")
+    stored = MarketChoice(of_network, "network") if of_network else _stored_market(settings)
+    if stored is None:
+        return _market_of_card(settings, card)
+    conflict = _conflict(settings, card, read_terms(stored.name))
+    if of_network or _is_in_network(settings):
+        if conflict:
+            raise ConfigError(f"policy: {conflict}; {_ways_out(card, stored)}")
+        return stored
+    is_provisional = stored.source == "last run" and (settings.expects_peers or (card and card.training))
+    return _market_of_card(settings, card) if conflict or is_provisional else stored
+
+
+def _market_of_card(settings: NodeSettings, card: PolicyCard | None) -> MarketChoice:
+    """A fleet's policy plays in any market, so it does not choose that of a network."""
+    if card and card.market and (card.training or not settings.expects_peers):
+        return MarketChoice(card.market, "card")
+    return MarketChoice(OPEN.market, "default")
+
+
+def _conflict(settings: NodeSettings, card: PolicyCard | None, terms: MarketConfig) -> str:
+    """Say why a trained policy cannot play under these terms; empty if it can, or if its owner does not ask for that."""
+    if not (card and card.training) or settings.capacity.as_trained is False or settings.capacity.miss_worth_s:
+        return ""
+    trained = card.training.terms
+    if (bool(trained.payment), trained.elastic) == (bool(terms.payment), terms.elastic):
+        return ""
+    theirs = shipped_name(terms) or game_of(asdict(terms)).market
+    return (
+        f"{card.name} was trained in market={card.training.market_name or game_of(card.training.market).market}, and cannot play "
+        f"in market={theirs} of this node's network: its training had {card.training.market_difference(terms)}"
+    )
+
+
+def _ways_out(card: PolicyCard | None, stored: MarketChoice) -> str:
+    move = "use a new data_dir outside that network"
+    if stored.source == "invite" and card and card.market:
+        move = f"have the keeper run `live_bridge members amend {shlex.quote(card.market)}`"
+    return f"leave out the policy, {move}, or set {AS_TRAINED}=false to run it outside its game"
+
+
+def _is_in_network(settings: NodeSettings) -> bool:
+    """Whether others count on the terms of this folder."""
+    folder = Path(settings.data_dir)
+    has_peers = any(os.access(folder / name, os.F_OK) for name in (NETWORK_FILE, MET_FILE))
+    return bool(has_peers or settings.join or settings.ledger.url) or has_other_accounts(settings)
+
+
+def _stored_market(settings: NodeSettings) -> MarketChoice | None:
+    folder = Path(settings.data_dir)
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        return MarketChoice(str(folder / TERMS_FILE), "invite")
+    if os.access(folder / TERMS_FILE, os.F_OK):
+        return MarketChoice(_name_of(folder / TERMS_FILE), "folder")
+    if os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
+        return MarketChoice(_name_of(folder / TRAINED_TERMS_FILE), "last run")
+    former = _market_before_terms_file(settings)
+    return MarketChoice(former, "folder") if former else None
+
+
+def _name_of(file: Path) -> str:
+    try:
+        return shipped_name(read_terms(str(file))) or str(file)
+    except ConfigError as error:
+        raise ConfigError(f"{error}; restore that file from a backup, or set `market`") from None
+
+
+def store_market(settings: NodeSettings, terms: MarketConfig) -> None:
+    """Write the terms of a running node into its folder. A member's come from its roster. Raises OSError."""
+    if settings.is_invite_only or settings.setup is None:
+        return
+    folder = Path(settings.data_dir)
+    name, other = (TERMS_FILE, TRAINED_TERMS_FILE) if settings.setup.market.is_set else (TRAINED_TERMS_FILE, TERMS_FILE)
+    write_private(folder / name, yaml.safe_dump(asdict(terms), sort_keys=False))
+    (folder / other).unlink(missing_ok=True)
+
+
+async def market_of_network(settings: NodeSettings) -> str | None:
+    """Ask a network that the node joins by URL for the first time which market it has.
+
+    The answer is not verified, so only the terms of a shipped market count, and a later answer changes nothing.
+    """
+    if settings.market or not settings.join_urls:
+        return None
+    from live_bridge.factory import client_for
+    from live_bridge.peers.client import AddressPolicy
+    from live_bridge.peers.gossip import fetch_all_peer_info, load_known_peers
+    from live_bridge.peers.mismatches import shipped_market_in
+
+    folder, urls = Path(settings.data_dir), settings.join_urls
+    peers = load_known_peers(folder)
+    if peers and not {*peers, *(last_settings(folder) or {}).get("join", ())}.isdisjoint(urls):
+        return None
+    guard = AddressPolicy(settings.peers.allowed_networks, len(urls), _ASKING_S)
+    for url in urls:
+        with suppress(UserError, TimeoutError):  # the start reports why a node does not answer
+            async with asyncio.timeout(_ASKING_S / len(urls)), client_for(settings, url) as client:
+                answers, _ = await fetch_all_peer_info(client, guard, [url], settings.network, patience_s=_ASKING_S)
+            return shipped_market_in(answers[0].get("settings"))
+    return None
+
+
+def last_settings(folder: Path) -> dict[str, Any] | None:
+    """Return the settings of the last run that differ from the defaults, by section; None if they cannot be read."""
+    try:
+        return {**json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"]}
+    except (OSError, ValueError, LookupError, TypeError):
+        return None
+
+
+def _market_before_terms_file(settings: NodeSettings) -> str | None:
+    """Migrate a folder of release 0.17.0 or older: find its market, whose terms the next start stores."""
+    folder = Path(settings.data_dir)
+    is_before_quotes = os.access(folder / "node.key", os.F_OK) and not os.access(folder / QUOTES_MARK, os.F_OK)
+    default = "wwwserve" if is_before_quotes else "quotes"
+    has_ledger, is_guest = os.access(folder / KEY, os.F_OK), bool(settings.join or settings.ledger.url)
+    last = last_settings(folder)
+    if last is None:
+        if not has_ledger:
+            return default if is_before_quotes else None
+        fitting = (name for name in (default, OPEN.market, "elastic", "wwwserve") if fits_terms(folder, load_terms(name)))
+        return next(fitting, default)
+    market: str = last.get("market", "quotes")
+    try:
+        terms = read_terms(market)
+    except ConfigError as error:
+        if is_guest or fits_terms(folder, load_terms(default)):
+            return default
+        text = f"market: {folder} last ran with market={market}, which cannot be read ({error}); restore it, or set `market`"
+        raise ConfigError(text) from None
+    was_guest = has_ledger and not (is_guest or is_pool(terms) or fits_terms(folder, terms))
+    return default if was_guest and fits_terms(folder, load_terms(default)) else market
