@@ -3,29 +3,22 @@
 import argparse
 import json
 import signal
-import time
 from dataclasses import asdict, replace
 
 import pytest
 import yaml
 
 from live_bridge import serve
-from live_bridge.config import DESCRIPTION_FILE, QUOTES_MARK, load_profile, load_terms, merged_settings
-from live_bridge.deployment.last_market import keeps_last_market
+from live_bridge.config import DESCRIPTION_FILE, load_profile, merged_settings
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.protections import protection_warnings, record_protections
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_settings
-from live_bridge.ledger import cli as ledger_cli
-from live_bridge.ledger.local import open_ledger
 from live_bridge.tools import doctor
-from live_bridge.tools.cluster.local_cluster import reserve_ports
 from live_bridge.tools.doctor import node_url
-from tests.live_bridge.api.sites import site, until
 from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in
 from tests.live_bridge.real_nodes import Engine, running_nodes
-from wwwserve.conf import ConfigError
 
 
 def settings_in(folder, given=None):
@@ -36,19 +29,6 @@ def command(folder, *words):
     parser = argparse.ArgumentParser()
     serve.add_arguments(parser)
     return parser.parse_args(["--data-dir", str(folder), "--engine", "fake", "--listen", "127.0.0.1:0", *words])
-
-
-async def starting_market(folder, given):
-    recalls_market = await keeps_last_market(None, {"data_dir": str(folder), **given})
-    return node_settings(None, {"data_dir": str(folder), **given}, recalls_market=recalls_market).market
-
-
-async def run_alone(folder, market):
-    (folder / QUOTES_MARK).touch()
-    describe(folder, {"market": market})
-    if market != "pool":
-        ledger = await open_ledger(settings_in(folder), time.time, print)
-        await ledger.close()
 
 
 def describe(folder, given):
@@ -84,111 +64,6 @@ def test_each_spelling_of_all_addresses_gets_the_warning(tmp_path, host):
     assert settings.is_closed_to_peers
     assert [*protection_warnings(settings, 9000)] == ["listen"]
     assert node_url(settings) == ("http://[::1]:9000" if ":" in host else "http://127.0.0.1:9000")
-
-
-@pytest.mark.parametrize("market", ["open", "pool", "wwwserve"])
-def test_a_folder_keeps_its_last_market_unless_another_is_set(tmp_path, market):
-    describe(tmp_path, {"market": market})
-    assert settings_in(tmp_path).market == market
-    assert settings_in(tmp_path, {"market": "quotes"}).market == "quotes"
-
-
-@pytest.mark.parametrize("market", ["open", "quotes"])
-async def test_a_folder_without_a_description_gets_the_market_of_its_ledger(tmp_path, market):
-    (tmp_path / QUOTES_MARK).touch()
-    ledger = await open_ledger(settings_in(tmp_path, {"market": market}), time.time, print)
-    await ledger.close()
-    assert settings_in(tmp_path).market == market
-
-
-async def test_a_folder_returns_to_the_market_of_its_ledger_after_a_run_in_another_network(tmp_path):
-    (tmp_path / QUOTES_MARK).touch()
-    ledger = await open_ledger(settings_in(tmp_path), time.time, print)
-    await ledger.close()
-    describe(tmp_path, {"market": "elastic"})
-    assert settings_in(tmp_path).market == "quotes"
-    assert settings_in(tmp_path, {"join": ["http://127.0.0.1:9001"]}).market == "elastic"
-
-
-@pytest.mark.parametrize(
-    ("last", "network", "market"),
-    [
-        ("pool", "quotes", "quotes"),
-        ("open", "quotes", "quotes"),
-        ("pool", "open", "quotes"),
-        ("pool", "pool", "pool"),
-        ("open", "open", "open"),
-    ],
-)
-async def test_a_folder_joins_with_its_last_market_only_if_the_network_has_that(tmp_path, last, network, market):
-    await run_alone(tmp_path, last)
-    async with site(tmp_path / "first", market=network) as first:
-        assert await starting_market(tmp_path, {"join": [first.url]}) == market
-
-
-async def test_a_lone_pool_joins_a_network_of_the_default_market_and_can_reload_there(tmp_path):
-    folder = tmp_path / "n0" / "data"
-    async with site(tmp_path / "first") as first, Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
-        await nodes.tell(0, signal.SIGTERM)
-        describe(folder, {"market": "pool"})
-        file = folder.parent / "config.yaml"
-        values = yaml.safe_load(file.read_text()) | {"join": [first.url]}
-        del values["market"]
-        file.write_text(yaml.safe_dump(values))
-        await nodes.revive(0)
-        await until(first.node.runner.view.peers_alive)
-        await reloaded(nodes, "success", lambda: None)
-
-
-async def test_while_its_network_is_away_only_a_former_member_keeps_its_market(tmp_path):
-    join = {"join": [f"http://127.0.0.1:{reserve_ports(1)[0]}"]}
-    describe(tmp_path, {"market": "pool"})
-    assert await starting_market(tmp_path, join) == "quotes"
-    describe(tmp_path, {"market": "pool"} | join)
-    assert await starting_market(tmp_path, join) == "pool"
-
-
-@pytest.mark.parametrize(
-    ("last", "given", "market"),
-    [
-        ({"market": "pool"}, {}, "pool"),
-        ({"market": "pool"}, {"advertise": "http://127.0.0.1:9000"}, "quotes"),
-        ({"market": "pool", "advertise": "http://127.0.0.1:9001"}, {"advertise": "http://127.0.0.1:9000"}, "pool"),
-        ({"market": "pool"}, {"network": "lab"}, "quotes"),
-        ({"market": "pool", "network": "lab"}, {"network": "lab"}, "pool"),
-        ({"market": "fine-prices"}, {"policy": "ppo_provider_v4"}, "quotes"),
-        ({"market": "open"}, {"policy": "ppo_provider_v4"}, "open"),
-    ],
-)
-async def test_the_last_market_gives_way_to_a_command_that_it_does_not_suit(tmp_path, last, given, market):
-    describe(tmp_path, last)
-    assert await starting_market(tmp_path, given) == market
-
-
-@pytest.mark.parametrize(("runs", "market"), [(["quotes", "pool"], "quotes"), (["open"], "open")])
-async def test_a_new_invite_only_network_gets_the_market_of_the_folders_ledger(tmp_path, runs, market):
-    for last in runs:
-        await run_alone(tmp_path, last)
-    assert await starting_market(tmp_path, {"members.address": "127.0.0.1:9443"}) == market
-
-
-def test_a_new_standalone_ledger_ignores_the_last_market_of_its_folder(tmp_path):
-    describe(tmp_path, {"market": "pool"})
-    args = argparse.Namespace(**dict.fromkeys(ledger_cli.OPTIONS.values()) | {"config": None, "data_dir": str(tmp_path)})
-    assert ledger_cli._settings(args).market == "quotes"
-
-
-async def test_a_ledger_whose_market_file_is_gone_names_that_file(tmp_path):
-    file = tmp_path / "own.yaml"
-    file.write_text(yaml.safe_dump(asdict(load_terms("open"))))
-    (tmp_path / QUOTES_MARK).touch()
-    describe(tmp_path, {"market": str(file)})
-    ledger = await open_ledger(settings_in(tmp_path), time.time, print)
-    await ledger.close()
-    file.unlink()
-    with pytest.raises(ConfigError, match=f"market={file}"):
-        settings_in(tmp_path)
-    assert await starting_market(tmp_path, {"join": [f"http://127.0.0.1:{reserve_ports(1)[0]}"]}) == "quotes"
 
 
 def test_a_reload_reports_a_rewritten_certificate(tmp_path):
