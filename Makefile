@@ -62,7 +62,7 @@ train: $(VENV)/.live ## train, evaluate against every baseline, export to runs/:
 	$(RUN) train.py env=$(ENV) agents=$(AGENTS) $(ARGS)
 
 evaluate: $(VENV)/.run ## run policies on the same seeds: wwwserve evaluate env=ENV ARGS
-	$(RUN) -m wwwserve evaluate env=$(ENV) $(ARGS)
+	$(RUN) -m wwwserve evaluate $(if $(filter command line,$(origin ENV)),env=$(ENV)) $(ARGS)
 
 suite: $(VENV)/.run ## run every experiment of the suites: wwwserve evaluate --suite full ARGS
 	$(RUN) -m wwwserve evaluate --suite full $(ARGS)

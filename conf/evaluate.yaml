@@ -1,7 +1,7 @@
 # wwwserve evaluate GROUP=OPTION KEY=VALUE ...
-defaults:
+defaults:  # a trained policy brings the scenario and the terms of its training instead
   - env: wwwserve
-  - market: elastic
+  - market: open
   - _self_
 
 policies: null                                              # null = the market's baselines; a list of tuned_autoscaler, hpa, always_on, paper, omniscient, specialist, random, constant:ACCEPT-FORWARD-COMMIT, a name in policies_trained, a folder, or package.module:Class

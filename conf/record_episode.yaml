@@ -1,7 +1,7 @@
 # wwwserve record GROUP=OPTION KEY=VALUE ...
-defaults:
-  - env: paper-2
-  - market: quotes
+defaults:  # a trained policy brings the scenario and the terms of its training instead
+  - env: waves
+  - market: open
   - _self_
 
 policies: [paper]  # also local_only, random, constant:ACCEPT-FORWARD-COMMIT, a folder, or a name in policies_trained; [] = demand only

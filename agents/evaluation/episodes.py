@@ -14,13 +14,12 @@ from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS, check_output_file, check_output_folder
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.interface import card_of
-from wwwserve.agents.policies.registry import sets_prices, total_steps
+from wwwserve.agents.policies.registry import total_steps
+from wwwserve.agents.policies.trained_game import trained_overrides
 from wwwserve.conf import ConfigError
-from wwwserve.conf.command_line import market_of
-from wwwserve.conf.compose import configure, resolve_setting
-from wwwserve.conf.market_choice import MarketChoice
+from wwwserve.conf.compose import as_overrides, configure, resolve_setting, values_of
 from wwwserve.conf.unused import Unused
-from wwwserve.conf.validation import NONE, warn_once
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.demand.count_bins import DAY_S
@@ -83,17 +82,11 @@ class Settings(Simulation):
 
 
 def configure_for_policies(kind: type[Chosen], overrides: Sequence[str], config: str) -> Chosen:
-    """Read the settings of a command that plays `policies`. Unless a market is named, prices select the open one."""
+    """Read the settings of a command that plays `policies`, in the game of their training unless `overrides` set another."""
     policies = resolve_setting("policies", overrides, config)
-    names = policies if isinstance(policies, list) else [policies]
-    cards = {name: "open" for name in names if isinstance(name, str) and name != NONE and sets_prices(name)}
-    market = market_of(config, overrides, cards=cards)
-    settings = configure(kind, overrides if market.source == "explicit" else [f"market={market.name}", *overrides], config)
-    if settings.env.buyers and market.source == "default":
-        market = MarketChoice("open", "settings", "since env.buyers is set")
-        settings = configure(kind, ["market=open", *overrides], config)
-    warn_once(str(market))
-    return settings
+    names = [name for name in (policies if isinstance(policies, list) else [policies]) if isinstance(name, str)]
+    trained = trained_overrides(names, {key: str(value) for key, value in values_of(overrides).items()})
+    return configure(kind, [*as_overrides(trained), *overrides], config)
 
 
 def run_episodes(

@@ -24,14 +24,18 @@ from wwwserve.agents.evaluation.output_files import check_output_file
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.policies.rules import within_mask
-from wwwserve.conf import ConfigError
-from wwwserve.conf.command_line import market_of, parser, read_settings
+from wwwserve.agents.policies.trained_game import trained_overrides
+from wwwserve.conf import ConfigError, parse_value
+from wwwserve.conf.command_line import parser, read_settings
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import profiles as load_profiles
+from wwwserve.envs.config_files import scenario as load_scenario
+from wwwserve.envs.config_files import terms as load_terms
 from wwwserve.envs.scenario import Group, Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
+from wwwserve.games import default_game, game_of
 from wwwserve.market.autoscaler.learned import MIN_HISTORY_S
 from wwwserve.market.autoscaler.reserve_state import History
 from wwwserve.market.jit import dtype_of, to_array
@@ -48,7 +52,7 @@ FORMAT = 2
 """Version of the file format."""
 ABOUT = "Record an episode: the same demand under each policy, recorded for a comparison with live nodes."
 EXAMPLES = {
-    "env=paper-2 policies=[paper,ppo_general] out=paper-2.json": "two policies, 20 replays of each",
+    "policies=[ppo_waves,always_on] out=waves.json": "two policies, 20 replays of each",
     "env=tiny policies=[] seed=7": "the demand alone",
     "env=paper-2 providers=2 profiles=[measured.yaml] load=0.5": "two nodes with a calibrated engine, half the load",
 }
@@ -94,6 +98,18 @@ class Settings:
 
     def unused_settings(self) -> Iterator[Unused]:
         return unused_settings(self.env, self.market)
+
+
+def read_record_settings(overrides: Sequence[str]) -> Settings:
+    """Read the settings, in the game of the policies' training unless `overrides` set another. Raises ConfigError."""
+    given = dict(override.partition("=")[::2] for override in overrides)
+    policies = parse_value("policies", given.get("policies", "[]"))
+    defaults = trained_overrides(map(str, policies if isinstance(policies, list) else [policies]), given)
+    if "market" not in given | defaults and "env" in given:
+        defaults["market"] = default_game(has_front_door=load_scenario(given["env"]).front_door is not None).market
+    if "market" in given:
+        defaults.setdefault("env", game_of(vars(load_terms(given["market"]))).scenario)
+    return read_settings(Settings, overrides, "record_episode", defaults)
 
 
 @dataclass(frozen=True)
@@ -441,12 +457,11 @@ def main(arguments: Sequence[str]) -> int:
 
     given = parser("wwwserve record", ABOUT, EXAMPLES, "record_episode").parse_args(arguments)
     try:
-        settings = read_settings(Settings, given.overrides, "record_episode")
+        settings = read_record_settings(given.overrides)
         setup, policies = prepare(settings), [policy.load(name, seed=settings.seed) for name in settings.policies]
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
-    print(market_of("record_episode", given.overrides), file=sys.stderr)
     drift = DriftCheck()
     content = record_episode(setup, policies, drift) | {"source": source()._asdict()}
     drift.warn()

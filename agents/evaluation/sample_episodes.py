@@ -12,11 +12,10 @@ from dataclasses import asdict, replace
 import numpy as np
 
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.record_episode import EpisodeSetup, Settings, prepare, restore_histories
+from wwwserve.agents.evaluation.record_episode import EpisodeSetup, prepare, read_record_settings, restore_histories
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
-from wwwserve.conf.command_line import read_settings
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.market.action import middle_price
 from wwwserve.market.power import WARM_UP_ACTION
@@ -63,7 +62,7 @@ def main(arguments: Sequence[str]) -> int:
     """Print the reward of a request, the target, the totals of each policy, the scenario and the market, as one line of JSON."""
     episodes, *overrides = arguments
     try:
-        settings = read_settings(Settings, overrides, "record_episode")
+        settings = read_record_settings(overrides)
         setup = prepare(settings)
         policies = [load(name, seed=settings.seed) for name in settings.policies]
         played = [totals(make_batch(setup, policy, int(episodes)), policy, warm_up=setup.warm_up) for policy in policies]

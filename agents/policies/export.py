@@ -148,7 +148,7 @@ def export(
     actor = _servable_actor(source, selection, name, len(markups), q_values=q_values)
     if origin is None:
         check_environment(source.trainer, selection, name, has_interval=decision_interval_s is not None)
-        origin = _bare_origin(interval_s, source.agent_steps)
+        origin = _bare_origin(interval_s, source.terms.get("market"), source.agent_steps)
     check_decisions(actor, name)
     content = _translate(actor, name)
 
@@ -178,8 +178,9 @@ def _staging_folder(target: Path) -> Iterator[Path]:
             os.rename(staging, target)
 
 
-def _bare_origin(decision_interval_s: float, steps: int) -> Origin:
-    return Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
+def _bare_origin(decision_interval_s: float, market: Mapping[str, Any] | None, steps: int) -> Origin:
+    config = {"decision_interval_s": decision_interval_s, **({"market": market} if market else {})}
+    return Origin(config, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
 
 
 def _checked_interval_s(source: ExportSource, stated_s: float | None, name: str) -> float:
@@ -270,7 +271,7 @@ def _copy_trained(policy: PolicyLike, target: Path) -> Path:
 def check_exportable(policy: torch.nn.Module, name: str, price_levels: Sequence[float] | None) -> None:
     """Raise the PolicyError of an export before the training is paid for. torch's random numbers stay as they are."""
     with tempfile.TemporaryDirectory() as scratch, torch.random.fork_rng(devices=[]):
-        export(policy, Path(scratch, name), _bare_origin(DEFAULT_INTERVAL_S, 0), price_levels=price_levels)
+        export(policy, Path(scratch, name), _bare_origin(DEFAULT_INTERVAL_S, None, 0), price_levels=price_levels)
 
 
 def add_scores(folder: str | Path, scores: Scores, **entries: Any) -> None:

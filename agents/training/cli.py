@@ -19,7 +19,7 @@ from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
-from wwwserve.agents.training.config.run_config import RunConfig, announce_market, check_fits
+from wwwserve.agents.training.config.run_config import RunConfig, check_fits
 from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.run import finished_score, train_in
 from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
@@ -76,7 +76,6 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     if given.cfg:
         print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
         return
-    announce_market(runs[0], given.overrides, is_resumed=resume_path(overrides) is not None)
     sweep = _sweep(overrides) if given.multirun else []
     choices = chain(*options_of(overrides).values()) if given.multirun else overrides
     sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry

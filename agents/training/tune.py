@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
-from wwwserve.agents.training.config.run_config import announce_market
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.stored.inputs import Inputs
@@ -98,7 +97,7 @@ class Search(RunConfig):
 @resumable
 def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
-    overrides = given = parser("wwwserve tune", ABOUT, EXAMPLES, "tune").parse_args(arguments).overrides
+    overrides = parser("wwwserve tune", ABOUT, EXAMPLES, "tune").parse_args(arguments).overrides
     if any(override.startswith("space=") for override in overrides):
         overrides = ["~space", *overrides]  # replaces the space of the file, into which Hydra would merge it
     folder = resume_path(overrides)
@@ -114,7 +113,6 @@ def main(arguments: Sequence[str]) -> int:
         for end in (0, -1):
             ends = {key: json.dumps((span.choices or [span.low, span.high])[end]) for key, span in search.space.items()}
             configure(RunConfig, [*of_train, *(f"{key}={value}" for key, value in ends.items())])
-    announce_market(search, given, is_resumed=folder is not None)
     study = tune(search, of_train, folder)
     try:
         best = study.best_trial

@@ -468,7 +468,7 @@ class MarketView:
             self.action_spaces[agent] = FlatLevels(len(self._flat_levels)) if self._flat else Levels(self._heads, self._sizes[-1])
             if self.selection:
                 vars(self.action_spaces[agent])["selection"] = self.selection  # `export` finds it in a trained model
-            with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms.markups)
+            with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms)
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:

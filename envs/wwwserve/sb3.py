@@ -67,7 +67,7 @@ class MarketVecEnv(VecEnv):
         else:
             super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
         for market in markets_of(batch)[:1]:
-            with_training_terms(self.action_space, market.scenario.decision_interval_s, market.terms.markups)
+            with_training_terms(self.action_space, market.scenario.decision_interval_s, market.terms)
         self._seed: int | None = None
         self._fresh = True
         self._whole_lengths = {market.steps_per_episode for market in markets_of(batch) if market.stagger}

@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import Sequence
+from dataclasses import asdict
 from typing import Any, TypeVar
 
 import numpy as np
@@ -9,6 +10,7 @@ from gymnasium.spaces import Box, Discrete, MultiDiscrete, Space
 from numpy.typing import NDArray
 
 from wwwserve.market.action import ACTION_NVEC, LEVELS, by_head, head_sizes, mask_indices, split_heads
+from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 
 HEADS = len(ACTION_NVEC)
@@ -40,9 +42,13 @@ def states_by_slot(observations: NDArray[np.float32]) -> NDArray[np.float32]:
     return observations.reshape(networks, -1).repeat(providers, axis=0)
 
 
-def with_training_terms(space: ActionSpace, decision_interval_s: float, markups: Sequence[float]) -> ActionSpace:
+def with_training_terms(space: ActionSpace, decision_interval_s: float, terms: MarketConfig) -> ActionSpace:
     """Attach what `export` needs to know. A space passes through wrappers and processes, and is saved with a model."""
-    vars(space)["training_terms"] = {"decision_interval_s": decision_interval_s, "price_levels": tuple(markups)}
+    vars(space)["training_terms"] = {
+        "decision_interval_s": decision_interval_s,
+        "price_levels": tuple(terms.markups),
+        "market": asdict(terms),
+    }
     return space
 
 

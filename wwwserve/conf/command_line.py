@@ -3,13 +3,14 @@
 import argparse
 import sys
 import textwrap
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from wwwserve.conf import FOLDER, Layers, names, parse_value, read_yaml
-from wwwserve.conf.market_choice import MarketChoice, choose_market
+from wwwserve.conf import FOLDER, Layers, load, names, parse_value, read_yaml
 from wwwserve.conf.unused import warn_of_unused
+from wwwserve.conf.validation import warn_once
+from wwwserve.games import game_of
 
 T = TypeVar("T")
 FIRST = {
@@ -24,22 +25,24 @@ LEGACY = {group: " ".join(path.stem for path in (FOLDER / group).glob("*/[!_]*.y
 """The options in subfolders, which docs/scenarios.md and docs/paper.md describe. --help lists only their names, at its end."""
 
 
-def read_settings(kind: type[T], overrides: Sequence[str], config: str) -> T:
+def read_settings(kind: type[T], overrides: Sequence[str], config: str, defaults: Mapping[str, Any] | None = None) -> T:
     """Compose conf/CONFIG.yaml, the files of its groups and overrides, and check the result. Files may not refer to settings.
 
     kind       dataclass of conf/CONFIG.yaml, with a field for each group
     overrides  GROUP=NAME for a file of conf/GROUP, GROUP=PATH.yaml for any other file, KEY=VALUE
+    defaults   by group or key, values that replace those of the files, and yield to `overrides`
     errors     ConfigError
     """
     given = dict(override.partition("=")[::2] for override in overrides)
     values = read_yaml(FOLDER / f"{config}.yaml")
     groups = _groups(values.pop("defaults"))
     layers = Layers(values, f"conf/{config}.yaml")
-    files = {group: given.pop(group, name) for group, name in groups.items()}
+    defaults = groups | dict(defaults or {})
+    files = {group: given.pop(group, defaults[group]) for group in groups}
     for group, name in files.items():
         layers.add_group(group, name)
     parsed = {key: parse_value(key, text) for key, text in given.items()}
-    for key, value in parsed.items():
+    for key, value in ({key: value for key, value in defaults.items() if key not in groups} | parsed).items():
         layers.override(key, value, merges=True)
     settings = layers.check(kind)
     if hasattr(settings, "unused_settings"):
@@ -47,13 +50,18 @@ def read_settings(kind: type[T], overrides: Sequence[str], config: str) -> T:
     return settings
 
 
-def market_of(config: str, overrides: Sequence[str], *, has_fleet: bool = False, **sources: Any) -> MarketChoice:
-    """Choose the market of the command that reads conf/CONFIG.yaml; `sources` are arguments of `choose_market`."""
-    given = dict(override.lstrip("+~").partition("=")[::2] for override in overrides)
-    given["env.front_door"] = str(int(has_fleet))
-    default = _groups(read_yaml(FOLDER / f"{config}.yaml")["defaults"]).get("market")
-    command = {"config": "train", "record_episode": "record"}.get(config, config)
-    return choose_market(command, explicit=given.get("market"), settings=given, default=default, **sources)
+def overrides_for_terms(terms: Mapping[str, Any], given: Container[str], source: str) -> dict[str, Any]:
+    """Announce and return the settings that select these terms: their game's market, and those that differ and are not `given`."""
+    market = game_of(terms).market
+    overrides = {"market": market} | changed_terms(load("market", market)[0], terms, given)
+    words = [f"{key}={'null' if value is None else value}" for key, value in overrides.items()]
+    warn_once(f"market: using {' '.join(words)}, {source}")
+    return overrides
+
+
+def changed_terms(base: Mapping[Any, Any], terms: Mapping[str, Any], given: Container[str]) -> dict[str, Any]:
+    plain = {key: list(value) if isinstance(value, tuple) else value for key, value in terms.items() if key in base}
+    return {f"market.{key}": value for key, value in plain.items() if value != base[key] and f"market.{key}" not in given}
 
 
 def _groups(defaults: list[Any]) -> dict[str, str]:

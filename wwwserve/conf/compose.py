@@ -3,7 +3,7 @@
 import re
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from copy import deepcopy
 from pathlib import Path
 from typing import Any, TypeVar
@@ -22,13 +22,15 @@ from omegaconf.basecontainer import BaseContainer
 from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest, validate
-from wwwserve.conf.command_line import market_of
+from wwwserve.conf.command_line import changed_terms, overrides_for_terms
 from wwwserve.conf.files import find_file, locate, parse_yaml, scenario_for
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
-from wwwserve.conf.stored_lengths import continued_run, restore_lengths
+from wwwserve.conf.stored_lengths import continued_run, continuing, restore_lengths
+from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.unused import warn_of_unused
 from wwwserve.conf.validation import NONE, warn_once
+from wwwserve.games import OPEN, default_game
 
 T = TypeVar("T")
 _LOCK = threading.RLock()
@@ -207,11 +209,10 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     """
     overrides = hydra_config.overrides.task
     try:
-        if config in {"config", "tune"}:
-            market = market_of("config", overrides, has_fleet=OmegaConf.select(values, "env.front_door") is not None)
-            if market.source == "settings":
-                warn_once(str(market))
-                return configure(kind, [f"market={market.name}", *overrides], config)
+        resumed = continued_run() or _resumed_folder(values, hydra_config)
+        if market := _market_overrides(kind, values, overrides, resumed):
+            with nullcontext() if continued_run() else continuing(resumed):  # `overrides` lack the run's folder
+                return configure(kind, [*as_overrides(market), *overrides], config)
         chosen = hydra_config.runtime.choices.get("env")
         if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
             others = [word for word in overrides if not word.startswith("env=")]
@@ -221,7 +222,6 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise _unresolved(error, _layers(values, hydra_config, config)) from None
-    resumed = continued_run() or _resumed_folder(values, hydra_config)
     restore_lengths(plain, resumed, getattr(kind, "log_has_changed", lambda *_: False))
     restore_readers = getattr(kind, "restore_readers", None)
     if resumed and restore_readers:
@@ -232,6 +232,29 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())
     return settings
+
+
+def _market_overrides(kind: type[Any], values: DictConfig, overrides: Sequence[str], resumed: Path | None) -> dict[str, Any]:
+    """Select the terms that are given, else the stored ones, else those of a policy's card, else the default game's.
+
+    returns   no overrides if `values` have these terms already
+    """
+    given = set(map(key_of, overrides))
+    if "market" in given or "market" not in values:
+        return {}
+    if resumed and (stored := StoredRun(resumed).settings.get("market")):
+        terms, source = stored, "the stored terms"
+    elif hasattr(kind, "trained_terms") and (trained := kind.trained_terms(values)):
+        terms, source = trained, "the terms of the policy's training"
+    elif (game := default_game(has_front_door=OmegaConf.select(values, "env.front_door") is not None)) is not OPEN:
+        terms, source = load("market", game.market)[0], f"the terms of a {game.title}"
+    else:
+        return {}
+    return overrides_for_terms(terms, given, source) if changed_terms(values.market, terms, given) else {}
+
+
+def as_overrides(settings: Mapping[str, Any]) -> list[str]:
+    return [f"{key}={quoted(value)}" for key, value in settings.items()]
 
 
 def _layers(values: DictConfig, hydra_config: Any, config: str) -> Layers:

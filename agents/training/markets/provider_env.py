@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.agents.policies.registry import CARD_FILE, HINDSIGHT, PolicyError, folder_of, read_card
-from wwwserve.agents.policies.training_terms import config_in
+from wwwserve.agents.policies.trained_game import trained_terms
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.attributes import fixed
 from wwwserve.envs.env import MarketParallelEnv
@@ -36,8 +36,7 @@ def _trained_terms(others: PolicyLike) -> MarketConfig | None:
         card = read_card(folder) if folder else {}
     else:
         card = card_of(others.policy if isinstance(others, LoadedPolicy) else others)
-    training = config_in(card)
-    return training.terms if training else None
+    return trained_terms(card) if card else None
 
 
 @fixed("provider", "render_mode")

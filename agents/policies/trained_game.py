@@ -1,0 +1,101 @@
+"""The terms and the scenario in which trained policies play, unless the user sets others."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
+from wwwserve.agents.policies.training_terms import Training
+from wwwserve.conf import ConfigError, flatten, load_checked
+from wwwserve.conf.command_line import overrides_for_terms
+from wwwserve.conf.validation import warn_once
+from wwwserve.envs import config_files
+from wwwserve.envs.scenario import Scenario
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN, Game, game_of
+from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.observation import FLEET_VERSION, OPEN_VERSION
+
+_GAME_BY_OBSERVATION = {2: DISPATCH, 3: ELASTIC, FLEET_VERSION: FLEET, OPEN_VERSION: OPEN}
+_LABELS = ("env.name", "env.superseded_by")
+_Cards = Mapping[str, Mapping[str, Any]]
+"""By the names of their policies."""
+
+
+def trained_terms(card: Mapping[str, Any]) -> MarketConfig:
+    """Return the terms on a card. If it states none, its observation tells the game."""
+    match card:
+        case {"config": {"market": dict() as market}}:
+            return Training({}, market, is_selfish=True).terms
+    return config_files.terms(_GAME_BY_OBSERVATION[card["observation"]["version"]].market)
+
+
+def trained_overrides(policies: Iterable[str], given: Mapping[str, str]) -> dict[str, Any]:
+    """Return the settings that select the terms and the scenario of these policies' training. Rules select nothing.
+
+    given    the user's overrides by key. They are applied after the result
+    errors   ConfigError for cards that differ in a setting that is not given; PolicyError
+    """
+    folders = {name: folder for name in policies if (folder := folder_of(name))}
+    cards = {name: read_card(folder) for name, folder in folders.items()}
+    overrides = {} if "market" in given else _market_overrides(cards, given)
+    if "env" not in given and (policy := _policy_with_scenario(cards, folders, given)):
+        warn_once(f"env: using the scenario of {policy}'s training, {cards[policy]['config']['env']['name']}")
+        overrides["env"] = str(folders[policy] / CARD_FILE)
+    return overrides
+
+
+def _market_overrides(cards: _Cards, given: Mapping[str, str]) -> dict[str, Any]:
+    if not cards:
+        return {}
+    terms = {name: asdict(trained_terms(card)) for name, card in cards.items()}
+    if disagreement := _disagreement("market", terms, given):
+        raise ConfigError(f"policies: {disagreement}; set market=NAME to play both under the same terms")
+    policy, trained = next(iter(terms.items()))
+    return overrides_for_terms(trained, given, f"the terms of {policy}'s training")
+
+
+def _policy_with_scenario(cards: _Cards, folders: Mapping[str, Path], given: Mapping[str, str]) -> str | None:
+    """Choose the policy whose scenario is played; None = the default one. A policy trained in many scenarios yields to others."""
+    configs = {name: card["config"] for name, card in cards.items() if "providers" in (card.get("config", {}).get("env") or {})}
+    if "market" in given:
+        game = _game_of(config_files.terms(given["market"]))
+        configs = {name: config for name, config in configs.items() if _game_of(trained_terms(cards[name])) is game}
+    specialists = [name for name, config in configs.items() if not (config.get("mixture") or config.get("drawn_markets"))]
+    scenarios = {name: asdict(_read_scenario(folders[name])) for name in specialists or configs}
+    if disagreement := _disagreement("env", scenarios, given):
+        if "market" in given or not specialists:
+            return None
+        raise ConfigError(f"policies: {disagreement}; set env=NAME to play both in the same scenario")
+    return next(iter(scenarios), None)
+
+
+def _game_of(terms: MarketConfig) -> Game:
+    return game_of(vars(terms))
+
+
+def _read_scenario(folder: Path) -> Scenario:
+    try:
+        return load_checked(Scenario, "env", str(folder / CARD_FILE))
+    except ConfigError as error:
+        raise ConfigError(f"{error}; to play the policy in another scenario than that of its training, set env=NAME") from None
+
+
+def _disagreement(group: str, settings: Mapping[str, Mapping[str, Any]], given: Iterable[str]) -> str:
+    """Name two policies and a setting in which they differ; empty if all agree."""
+    ignored = tuple(f"{key}." for key in (*given, *_LABELS))
+    values = {name: dict(flatten(_with_indexed_providers(one), f"{group}.")) for name, one in settings.items()}
+    for (first, ours), (second, theirs) in pairwise(values.items()):
+        for key in sorted(ours | theirs, key=lambda key: key != "market.payment"):
+            if ours.get(key) != theirs.get(key) and not f"{key}.".startswith(ignored):
+                return f"{first} was trained with {key}={_shown(ours.get(key))}, and {second} with {_shown(theirs.get(key))}"
+    return ""
+
+
+def _with_indexed_providers(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: dict(enumerate(value)) if key == "providers" else value for key, value in settings.items()}
+
+
+def _shown(value: object) -> str:
+    return "null" if value is None else str(value)
