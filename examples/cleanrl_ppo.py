@@ -2,7 +2,7 @@
 
 python examples/cleanrl_ppo.py                    trains, then writes the policy, agent.pt and curve.png to runs/cleanrl_ppo
 wwwserve evaluate "policies=[runs/cleanrl_ppo,tuned_autoscaler,always_on]"
-live_bridge serve --engine fake --policy runs/cleanrl_ppo market=open
+live_bridge serve --engine fake --policy runs/cleanrl_ppo
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """A custom policy, compared with the baselines on the same episodes.
 
-wwwserve evaluate market=open "policies=[examples.own_policy:Backlog,tuned_autoscaler,always_on]"
+wwwserve evaluate "policies=[examples.own_policy:Backlog,tuned_autoscaler,always_on]"
 """
 
 import numpy as np

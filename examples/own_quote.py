@@ -1,6 +1,6 @@
 """A routing rule of your own: the request goes to the provider with the lowest quote.
 
-wwwserve evaluate env=coding-agents "policies=[examples.own_quote:quote,cache_aware,ppo_general]"
+wwwserve evaluate env=coding-agents "policies=[examples.own_quote:quote,cache_aware,least_requests]"
 live_bridge serve --engine fake --policy examples.own_quote:quote
 """
 

@@ -58,7 +58,7 @@ EXAMPLES = {
     "benchmark=strangers policies=[runs/mine]": "what one provider earns with your policy among held-out populations",
     "benchmark=ceiling policies=[runs/mine]": "its welfare beside a search that knows the demand",
     "benchmark=elastic": "the leaderboard at fixed prices",
-    "": "the same for market-v0 and v1, as scores",
+    "": "the same for markets whose GPUs are free, as scores",
     "learners=[] policies=[runs/mine,mine:Policy]": "score a trained policy and a class of your own",
     "tasks=[trust] learners=[ppo]": "a part",
     "benchmark=trust": "how strong duels must be to deter learned cheating",

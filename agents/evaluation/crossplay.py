@@ -26,7 +26,7 @@ from wwwserve.market.market_config import Range
 
 ABOUT = "Play different policies in one market: what does a provider earn with each policy among each of the others?"
 EXAMPLES = {
-    "policies=[ppo_elastic,merit_order,always_on]": "one provider plays the row's policy, all others the column's",
+    "policies=[ppo_waves,pricing_rule,always_on]": "one provider plays the row's policy, all others the column's",
     "policies=[runs/mine,mine:Policy] focal=[0,1]": "your own policies; two providers play the row's",
 }
 MIXED = "(mixed)"

@@ -45,9 +45,9 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 
 ABOUT = "Evaluate policies on the same seeds of a scenario: SLO attainment, latency and market metrics, with intervals."
 EXAMPLES = {
-    "policies=[ppo_elastic,tuned_autoscaler,always_on]": "a trained policy and two baselines",
-    "env=trace-azure policies=[ppo_elastic,hpa] seeds=50": "another scenario; more seeds give narrower intervals",
-    "policies=[random,constant:3-2-2] market.duel_rate=0.1": "fixed levels of accept, forward and commit; other terms",
+    "policies=[ppo_waves,tuned_pricing_rule,always_on]": "a trained policy in the game of its training, and two baselines",
+    "env=trace-azure policies=[ppo_waves,hpa] seeds=50": "another scenario; more seeds give narrower intervals",
+    "policies=[random,constant:3-2-2-1] market.duel_rate=0.1": "fixed levels of the four heads; other terms",
     "env.providers.0.count=16 output=/tmp/many": "more providers, and another output folder",
     "env=mine.yaml policies=[mine:Policy,always_on] gif=episode.gif": "a scenario and a policy of your own; an episode as a GIF",
     "--suite paper": "every experiment of the paper, by the protocol; --suite --help",

@@ -82,7 +82,7 @@ def train_reserve(
     limits = f"env.limits.target_attainment={run.env.limits.target_attainment} env.limits.reserve={path}"
     reading = [f"env.recorded.{key}={json.dumps(value, ensure_ascii=False)}" for key, value in stated.items() if value is not None]
     demand = shlex.join([f"env.recorded.source={settings.demand}", *reading])
-    print(f"simulate it: wwwserve evaluate env=recorded {demand} market=open {policies} seeds=2 {limits}")
+    print(f"simulate it: wwwserve evaluate env=recorded {demand} {policies} seeds=2 {limits}")
     print(f"serve it: live_bridge serve --data-dir {data_dir} --engine fake market=open capacity.reserve={path}")
     return result
 

@@ -28,7 +28,7 @@ from wwwserve.conf.run_folder import new_folder
 COMMAND = "python -m benchmarks.scale"
 HOSTS = {4: 1, 8: 3, 16: 4, 64: 8}
 """By number of nodes."""
-EPISODE = ("env=wwwserve", "env.size_estimator=true", "stay=true", "replays=20", "seed=6000000")
+EPISODE = ("env=wwwserve", "market=quotes", "env.size_estimator=true", "stay=true", "replays=20", "seed=6000000")
 """An episode of the nodes' default market, `quotes`, that no training has seen."""
 BEGINNING = ("env.arrivals_until_s=150", "env.horizon_s=450")
 
