@@ -13,9 +13,9 @@ from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS, check_output_file, check_output_folder
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
+from wwwserve.agents.evaluation.trained_game import trained_overrides
 from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.registry import total_steps
-from wwwserve.agents.policies.trained_game import trained_overrides
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import as_overrides, configure, resolve_setting, values_of
 from wwwserve.conf.unused import Unused

@@ -21,10 +21,10 @@ from numpy.typing import NDArray
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.output_files import check_output_file
+from wwwserve.agents.evaluation.trained_game import trained_overrides
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.policies.rules import within_mask
-from wwwserve.agents.policies.trained_game import trained_overrides
 from wwwserve.conf import ConfigError, parse_value
 from wwwserve.conf.command_line import parser, read_settings
 from wwwserve.conf.run_folder import new_folder

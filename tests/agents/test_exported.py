@@ -170,7 +170,7 @@ def test_a_changed_source_is_refused_by_auto_and_searched_again_by_path(source, 
         ("agents.policy=hpa", "wwwserve.export"),
         ("agents.policy=mine+formula", "quote_search.start=always_on"),
         ("agents.policy=lineup", "name one, such as lineup/provider_0"),
-        ("agents.policy=ppo_elastic", "version 3, and this run has version 5; .* market=elastic"),
+        ("agents.policy=ppo_elastic market=open", "version 3, and this run has version 5; .* market=elastic"),
         ("market.price_levels=[1,2,3]", r"this market has \[1.0,2.0,3.0\]; set 'market.price_levels="),
     ],
 )
@@ -178,7 +178,7 @@ def test_an_unfit_source_is_refused_with_a_way_out(source, settings, way_out):
     Path("lineup").mkdir()
     Path("lineup/card.yaml").write_text(yaml.safe_dump(read_card(source) | {"members": 3}))
     with pytest.raises(ConfigError, match=way_out):
-        configure(RunConfig, [*SMALL.split(), settings])
+        configure(RunConfig, [*SMALL.split(), *settings.split()])
 
 
 @pytest.mark.parametrize(
