@@ -217,9 +217,9 @@ def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: 
     assert {path.name for path in folder.iterdir()} >= {"checkpoint.pt", "config.yaml", "report.png", "evaluation.json"}
     assert re.match(r"agent_steps,curve/welfare,.*,train/reward_mean,.*\n0,", (folder / "metrics.csv").read_text())
     policy = folder.relative_to(tmp_path) / "ppo_wwwserve"
-    assert f"live_bridge up --policy {policy} --as-trained\n" in done.stdout
-    assert f"check it: live_bridge compare --policies {policy},always_on --as-trained\n" in done.stdout
-    serve = f"live_bridge serve --policy {policy} --as-trained --data-dir {policy.parent}/node --engine fake"
+    assert f"live_bridge up --policy {policy}\n" in done.stdout
+    assert f"check it: live_bridge compare --policies {policy},always_on\n" in done.stdout
+    serve = f"live_bridge serve --policy {policy} --data-dir {policy.parent}/node --engine fake"
     assert done.stdout.endswith(f"{serve}\n")
     assert (folder / "curves.png").read_bytes().startswith(b"\x89PNG")
     assert {path.name for path in (folder / "ppo_wwwserve").iterdir()} == {"policy.onnx", "card.yaml"}

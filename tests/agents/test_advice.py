@@ -100,6 +100,6 @@ def test_the_printed_command_and_the_card_follow_the_advice(tmp_path, capsys):
     args = shlex.split(capsys.readouterr().out.rpartition("serve it:")[2])
     assert args[3] == (str(result.policy) if advice["policy"] == THIS_POLICY else OPEN_POLICY)
     given = {key: parse_value(key, text) for key, _, text in (arg.partition("=") for arg in args) if text}
-    node = node_settings(None, given | {"policy": args[3], "capacity.as_trained": "--as-trained" in args})
+    node = node_settings(None, given | {"policy": args[3]})
     assert (node.capacity.reserve, node.capacity.target, node.capacity.min_running) == (advice["reserve"], 0.95, 0)
     assert (node.ledger.credits_per_unit, node.engine.cost_per_hour) == pytest.approx((50, 7))

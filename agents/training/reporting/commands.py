@@ -14,6 +14,7 @@ from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.reporting.advice import Advice
 from wwwserve.conf import names
 from wwwserve.envs import config_files
+from wwwserve.games import OPEN
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 
 
@@ -22,12 +23,12 @@ def next_commands(run: RunSettings, policy: Path, folder: Path) -> str:
     _write_market(run, folder)
     path = _as_argument(policy)
     served = _as_argument(member_folder(policy, 0)) if run.is_independent else path
-    serve = _serve(f"{served} --as-trained", folder)
+    serve = _serve(served, folder)
     if run.env.front_door:
         return f"{serve} --engine fake"
     return (
-        f"watch it: live_bridge up --policy {path} --as-trained\n"
-        f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'} --as-trained\n"
+        f"watch it: live_bridge up --policy {path}\n"
+        f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'}\n"
         f"{serve}"
     )
 
@@ -40,14 +41,16 @@ def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advic
     cost = run.profiles[profile].cost_per_hour if first.cost_per_hour is None else first.cost_per_hour
     engine = f"--profile {shlex.quote(profile)} engine.cost_per_hour={cost:g}"
     if advice.policy == THIS_POLICY:
-        return f"{_serve(f'{_as_argument(policy)} --as-trained', folder)} {engine}"
+        return f"{_serve(_as_argument(policy), folder)} {engine}"
     card = replace(PolicyCard.read(str(policy)), reserve=advice.reserve)
     settings = node_setup(card, {AS_TRAINED: True}, MarketChoice(market, "card"), engines=Engines(are_fake=True)).settings
     del settings[MISS_COST]  # it follows the ledger's rate
     if settings[TARGET] == TARGET_ATTAINMENT and not settings["capacity.min_running"]:  # once set, it keeps the engine running
         del settings[TARGET], settings["capacity.min_running"]
     words = [f"{key}={value:g}" if isinstance(value, float) else f"{key}={value}" for key, value in settings.items()]
-    return f"{_serve(advice.policy, folder)} {engine} market={market} {shlex.join(words)}"
+    if market != OPEN.market:
+        engine += f" market={market}"
+    return f"{_serve(advice.policy, folder)} {engine} {shlex.join(words)}"
 
 
 def _serve(policy: str, folder: Path) -> str:
