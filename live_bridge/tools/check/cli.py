@@ -133,9 +133,11 @@ def _set_up(args: argparse.Namespace) -> Experiment:
     _check_options(args)
     checked = args.policy or OPEN_POLICY
     settings, tuning = _split_settings(args) if args.fine_tune else (args.settings, None)
-    if getattr(args, "as_trained", False):
+    if args.as_trained:
         settings = ["env.limits.as_trained=true", *settings]
     market = read_cluster(settings, [checked])
+    if tuning and not any("as_trained=" in setting for setting in settings):  # the fine-tuned policy runs as it has learned
+        settings = [f"env.limits.as_trained={str('env.limits.as_trained=true' in market.scenario).lower()}", *settings]
     policies = checked, args.baseline or ("always_on" if market.is_elastic else "paper")
     for policy in policies:
         load_policy(policy, 1.0, 0)
