@@ -50,11 +50,11 @@ def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:
 
 
 def config_of(policies: Sequence[str], nodes: int, horizon_s: int, seed: int, *settings: str) -> cluster_config.ClusterConfig:
-    """Take the market of `live_bridge compare`, with the limits that the first policy advises."""
+    """Take the market of `live_bridge compare`, with the limits that the first policy advises, and by default not as trained."""
     parser = argparse.ArgumentParser()
     cluster_config.add_arguments(parser)
     args = [f"--scenario={SCENARIO}", f"--nodes={nodes}", "--time-scale=1", f"--seed={seed}", f"env.horizon_s={horizon_s}"]
-    return cluster_config.read(parser.parse_args([*args, *settings]), policies)
+    return cluster_config.read(parser.parse_args([*args, "env.limits.as_trained=false", *settings]), policies)
 
 
 @cache

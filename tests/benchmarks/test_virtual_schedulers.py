@@ -44,7 +44,7 @@ def test_delays_and_exact_engines_are_arguments_of_one_harness():
 
 @pytest.mark.long
 def test_providers_served_as_trained_hand_short_chats_over_to_the_default_under_the_learned_reserve():
-    episode = config_of(["ppo_router"], 3, 800, 0, "--as-trained", "--load=0.5").simulate([])
+    episode = config_of(["ppo_router"], 3, 800, 0, "env.limits.as_trained=true", "--load=0.5").simulate([])
     chats = [one._replace(**CHAT, client=ClientSpec()) for one in episode.demand]
     market = VirtualMarket(episode._replace(demand=chats), "ppo_router")
     assert numbers(market.play(), episode)["slo_attainment"] > 0.95

@@ -50,6 +50,8 @@ def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advic
     words = [f"{key}={value:g}" if isinstance(value, float) else f"{key}={value}" for key, value in settings.items()]
     if market != OPEN.market:
         engine += f" market={market}"
+    if advice.policy != OPEN.policy:  # it was validated under this run's limits, and not those on its own card
+        words.append(f"{AS_TRAINED}=false")
     return f"{_serve(advice.policy, folder)} {engine} {shlex.join(words)}"
 
 
