@@ -165,7 +165,7 @@ def test_every_scenario_and_option_is_named() -> None:
         assert set(names(group)) - set(legacy_names(group)) <= named(page)
         text = prose(f"docs/{page_of_subfolders}.md")
         assert all(f"`conf/{group}/{folder.name}`" in text for folder in (ROOT / "conf" / group).glob("*/"))
-    assert set(legacy_names("market")) <= named("paper")
+    assert set(legacy_names("market")) <= named("paper", "games")
     assert {*names("agents"), *names("tracking")} <= named("training", "policies")
     assert {*list_policies.LEGACY, *list_policies.PURPOSES} <= named("policies")
 

@@ -60,7 +60,7 @@ def test_the_ppo_in_one_file_learns_and_what_it_learns_is_evaluated(tmp_path: Pa
 @pytest.mark.long
 def test_a_policy_of_ones_own_plays_a_scenario_of_ones_own_and_is_drawn(tmp_path: Path) -> None:
     words = [f"env={EXAMPLES / 'own_scenario.yaml'}", "env.decision_interval_s=600", "policies=[examples.own_policy:Backlog,paper]"]
-    assert evaluate.main([*words, "market=open", "seeds=2", f"output={tmp_path}", f"gif={tmp_path / 'episode.gif'}"]) == 0
+    assert evaluate.main([*words, "seeds=2", f"output={tmp_path}", f"gif={tmp_path / 'episode.gif'}"]) == 0
     with Image.open(tmp_path / "episode.gif") as picture:
         assert picture.n_frames == 4  # type: ignore[attr-defined]
 

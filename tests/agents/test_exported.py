@@ -11,7 +11,7 @@ import yaml
 
 import wwwserve
 from wwwserve.agents.policies.registry import folder_of, read_card, stage_steps, total_steps
-from wwwserve.agents.policies.serving_setup import AS_TRAINED, PolicyCard, node_setup
+from wwwserve.agents.policies.serving_setup import PolicyCard
 from wwwserve.agents.training import cli, quote_stage
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.reporting.tracking import MetricsFile
@@ -88,7 +88,7 @@ def test_an_export_gets_what_a_node_needs_and_keeps_its_network(source, monkeypa
     assert (card["training"]["agent_steps"], card["training"]["quote_steps"]) == (0, 480)
     assert (card["network"]["folder"], card["network"]["config"]) == ("mine", read_card(source)["config"])
     assert "agents.policy=mine" in card["reproduce"]
-    assert node_setup(PolicyCard.read(str(policy)), {AS_TRAINED: True}).market.name == "open"
+    assert PolicyCard.read(str(policy)).market == "open"
     assert {"eval/lead", "eval/owner_gain"} <= MetricsFile(Path("job/metrics.csv")).history()[-1][0].keys()
 
 

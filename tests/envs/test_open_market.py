@@ -144,21 +144,6 @@ def test_an_evaluation_takes_the_market_of_its_policies(overrides, rule):
     assert configure_for_policies(Settings, ["env=tiny", *overrides], "evaluate").market.payment == rule
 
 
-@pytest.mark.parametrize(
-    ("overrides", "rule"),
-    [
-        ([], "asks"),
-        (["market.price_flex=0.2"], None),
-        (["market.quote_peers=0"], None),
-        (["env=fleets"], None),
-        (["market.payment=flat", "market.price_flex=0.2"], "flat"),
-    ],
-)
-@pytest.mark.long
-def test_a_training_command_that_assumes_fixed_prices_keeps_them(overrides, rule):
-    assert configure(RunConfig, overrides).market.payment == rule
-
-
 def test_flat_actions_have_four_digits():
     env = market_v4.parallel_env("tiny", actions="flat", mask="observation")
     parallel_api_test(env, 5)
