@@ -141,10 +141,9 @@ def test_a_policy_with_a_colon_in_its_name_is_found_beside_the_file(suffix: str,
     assert resolve_paths({"policy": f"mine:v0{suffix}"}, tmp_path / "node.yaml") == {"policy": f"{tmp_path}/mine:v0{suffix}"}
 
 
-@pytest.mark.parametrize("name", ["paper-1", str(conf.FOLDER / "env" / "paper-1.yaml")], ids=["name", "former path"])
-def test_a_file_in_a_subfolder_is_chosen_and_extended_as_before(name: str, tmp_path: Path) -> None:
-    (tmp_path / "mine.yaml").write_text(f"defaults: [_paper, {name}]\n")
-    for choice in (name, tmp_path / "mine.yaml"):
+def test_a_file_in_a_subfolder_is_chosen_and_extended_by_its_name(tmp_path: Path) -> None:
+    (tmp_path / "mine.yaml").write_text("defaults: [_paper, paper-1]\n")
+    for choice in ("paper-1", tmp_path / "mine.yaml"):
         assert configure(Settings, [f"env={choice}"], "evaluate").env.name == "paper-1"
 
 
