@@ -9,6 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from live_bridge.config import load_terms
+from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.execution.assignment import Local, Peer
@@ -131,8 +132,9 @@ def test_a_record_says_whether_a_price_decided_and_how_much_was_overcharged(asks
 
 async def test_doctor_names_the_peers_that_force_the_formula():
     view = Node(quote_of("ppo_router"), on.PeerQuoteKnown("ben", False)).runner.view
-    status = {"policy": "ppo_router", "actions": {}, "quote": quote_status(view, str)}
-    assert "bids: ben;" in await Doctor.policy(Mock(_status=status, _settings=node_settings(None, {"policy": "ppo_router"})))
+    settings = node_settings(None, {"policy": "ppo_router"})
+    status = load_deployment(settings, 0).report() | {"actions": {}, "quote": quote_status(view, str)}
+    assert "bids: ben;" in await Doctor.policy(Mock(_status=status, _settings=settings))
 
 
 def test_the_lowest_total_is_the_executor_and_the_state_is_that_of_a_bare_scheduler():
