@@ -456,7 +456,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
 
 def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     """Return the settings that give a node the limits of its simulated provider."""
-    limits: dict[str, Any] = {"as_trained": False} | spec.limits
+    limits = {"as_trained": False, **spec.limits}
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}

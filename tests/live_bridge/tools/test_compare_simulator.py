@@ -28,7 +28,7 @@ from tests.live_bridge.tools.processes import ROOT, STUB_MARKET, marked
 from wwwserve.agents.evaluation.metrics import met_objectives
 
 QUICK = ["--scenario", "tiny", "--policies", "local_only", "--replays", "2", "--load", "0.2", "--seed", "4"]
-SHORT = "env.horizon_s=30"
+SHORT = ["market=quotes", "env.horizon_s=30"]
 STAGE = ClusterConfig("fake", 20.0, None, (), None, {}, ())
 
 
@@ -52,7 +52,7 @@ def test_the_same_demand_gives_the_same_figures_in_both_worlds(
 ) -> None:
     monkeypatch.setenv("MARK", mark)
     monkeypatch.setattr(metric_diff, "NODE_S", 0.3)  # how late a busy machine may make an answer
-    status = cli.main(["compare", *QUICK, "--time-scale", "10", "--out", str(tmp_path), SHORT])
+    status = cli.main(["compare", *QUICK, "--time-scale", "10", "--out", str(tmp_path), *SHORT])
     output = capsys.readouterr().out
     assert status == 0, output
     assert "every bound is kept" in output and "MISSED" not in output and f"wrote {tmp_path}" in output.replace("\n", "")
@@ -74,7 +74,7 @@ def test_a_slow_host_halves_only_the_default_time_scale(stub_nodes, mark, tmp_pa
     monkeypatch.setattr(cluster_config, "FAKE_TIME_SCALE", 3.0)
     monkeypatch.setattr(node_lag, "WINDOW", 1)
     monkeypatch.setattr(node_lag, "MAX_LAG_S", 0.0)
-    cli.main(["compare", *QUICK, *options, "--nodes", "1", "--out", str(tmp_path), SHORT])
+    cli.main(["compare", *QUICK, *options, "--nodes", "1", "--out", str(tmp_path), *SHORT])
     assert json.loads((tmp_path / "compare.json").read_text())["stage"]["time_scale"] == time_scale
     assert "too slow for the clock" in capsys.readouterr().out
     assert marked(mark) == set()
@@ -84,7 +84,7 @@ def test_a_slow_host_halves_only_the_default_time_scale(stub_nodes, mark, tmp_pa
 def test_engines_that_are_slower_than_their_profile_are_found_out(
     stub_nodes: None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert cli.main(["compare", *QUICK, "--time-scale", "10", "--out", str(tmp_path), SHORT, "node.name=slow=1.6"]) == 1
+    assert cli.main(["compare", *QUICK, "--time-scale", "10", "--out", str(tmp_path), *SHORT, "node.name=slow=1.6"]) == 1
     assert "MISSED by local_only:" in capsys.readouterr().out
     content = json.loads((tmp_path / "compare.json").read_text())
     assert content["verdict"] == "missed" and "latency_s_mean" in content["policies"]["local_only"]["missed"]
@@ -97,7 +97,7 @@ def test_real_nodes_trade_as_simulated_ones_do(mark: str, tmp_path: Path, monkey
     monkeypatch.setenv("MARK", mark)
     policy = "constant:4-4-3"
     words = ["--scenario", "tiny", "--policies", policy, "--replays", "10", "--load", "0.2", "--seed", "4", "--time-scale", "5"]
-    cli.main(["compare", *words, "--out", str(tmp_path), "env.horizon_s=30", "market.duel_rate=0"])
+    cli.main(["compare", *words, "--out", str(tmp_path), *SHORT, "market.duel_rate=0"])
     found = json.loads((tmp_path / "compare.json").read_text())["policies"][policy]
     lines = {line["metric"]: line for line in found["lines"]}
     assert lines["delegated_share"]["simulated"] > 0.5 and lines["delegated_share"]["verdict"] != "missed", lines
@@ -308,9 +308,9 @@ def test_every_node_gets_the_spec_that_the_episode_gave_it(tmp_path: Path) -> No
     from live_bridge.config import Objectives, load_profile, load_terms
     from live_bridge.deployment.setup import node_settings
 
-    found = simulate(["env=tiny", "policies=[]", "seed=4", "market.duel_rate=0"])
+    found = simulate(["market=quotes", "env=tiny", "policies=[]", "seed=4", "market.duel_rate=0"])
     members = cluster_config.write_node_configs(
-        words(["node.log.level=debug", "node.engine.metrics_interval_s=2"]), found, "paper", tmp_path
+        words(["market=quotes", "node.log.level=debug", "node.engine.metrics_interval_s=2"]), found, "paper", tmp_path
     )
     settings = [node_settings(Path(member.words[-1]), {}) for member in members]
     assert len({one.listen for one in settings}) == len({one.data_dir for one in settings}) == 3
