@@ -159,12 +159,9 @@ def _market_before_terms_file(settings: NodeSettings) -> str | None:
     default = "wwwserve" if is_before_quotes else "quotes"
     has_ledger, is_guest = os.access(folder / KEY, os.F_OK), bool(settings.join or settings.ledger.url)
     last = last_settings(folder)
-    if last is None:
-        if not has_ledger:
-            return default if is_before_quotes else None
-        fitting = (name for name in (default, OPEN.market, "elastic", "wwwserve") if fits_terms(folder, load_terms(name)))
-        return next(fitting, default)
-    market: str = last.get("market", "quotes")
+    if last is None and not has_ledger:
+        return default if is_before_quotes else None
+    market: str = default if last is None else last.get("market", "quotes")
     try:
         terms = read_terms(market)
     except ConfigError as error:
@@ -172,5 +169,7 @@ def _market_before_terms_file(settings: NodeSettings) -> str | None:
             return default
         text = f"market: {folder} last ran with market={market}, which cannot be read ({error}); restore it, or set `market`"
         raise ConfigError(text) from None
-    was_guest = has_ledger and not (is_guest or is_pool(terms) or fits_terms(folder, terms))
-    return default if was_guest and fits_terms(folder, load_terms(default)) else market
+    if (is_guest and last is not None) or is_pool(terms) or fits_terms(folder, terms):
+        return market
+    of_ledger = (name for name in (default, OPEN.market, "elastic", "wwwserve") if fits_terms(folder, load_terms(name)))
+    return next(of_ledger, market)

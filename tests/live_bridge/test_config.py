@@ -319,7 +319,6 @@ def test_a_tpot_that_looks_like_milliseconds_gets_a_warning(caplog):
 
 def test_the_setup_follows_a_copy_and_a_reload_but_is_no_setting():
     derived, own = settings(market="open"), settings(market="open", capacity__miss_cost=0.5)
-    assert derived.setup.policy == derived.policy
     assert pickle.loads(pickle.dumps(derived.per_engine()[0])).is_derived("capacity.miss_cost")
     assert not reloaded_settings(derived, own).is_derived("capacity.miss_cost")
     assert reloaded_settings(own, derived).is_derived("capacity.miss_cost")

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from live_bridge import cli
-from live_bridge.config import DESCRIPTION_FILE
+from live_bridge.config import DESCRIPTION_FILE, load_terms
+from live_bridge.deployment.market import store_market
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_engine, describe_settings
 from live_bridge.errors import UserError
@@ -32,6 +33,7 @@ def store(folder, overrides):
     settings = node_settings(None, {"data_dir": str(folder)} | overrides)
     description = {"settings": describe_settings(settings), "engines": [*map(describe_engine, settings.per_engine())]}
     (folder / DESCRIPTION_FILE).write_text(json.dumps(description))
+    store_market(settings, load_terms(settings.market))
     return settings
 
 

@@ -23,10 +23,13 @@ async def rate_with(folder, overrides):
     return pytest.approx(ledger.rate.credits_per_unit)
 
 
-@pytest.mark.parametrize(("overrides", "rate"), [(V2, 400), ({"capacity.miss_cost": 0.1}, 20), ({"ledger.credits_per_unit": 7}, 7)])
-async def test_the_founder_sets_the_rate_once_and_its_policy_does_not(tmp_path, overrides, rate):
-    assert await rate_with(tmp_path, overrides) == rate
-    assert await rate_with(tmp_path, {"ledger.credits_per_unit": 9}) == rate
+@pytest.mark.parametrize(
+    ("overrides", "rate"),
+    [(V2, 380), (V2 | {"capacity.as_trained": False}, 400), ({"capacity.miss_cost": 0.1}, 20), ({"ledger.credits_per_unit": 7}, 7)],
+)
+async def test_the_founder_sets_the_rate_once(tmp_path, overrides, rate):
+    assert await rate_with(tmp_path, overrides) == pytest.approx(rate)
+    assert await rate_with(tmp_path, {"ledger.credits_per_unit": 9}) == pytest.approx(rate)
 
 
 async def test_an_older_ledger_takes_the_rate_that_its_keeper_has_used(tmp_path):

@@ -1,5 +1,6 @@
 """A node serves its own users whatever happens to its network, and can leave it."""
 
+import asyncio
 import os
 import signal
 import socket
@@ -15,8 +16,9 @@ from live_bridge.control import command
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.identity import load
+from live_bridge.identity import Identity, load
 from live_bridge.ledger.local import open_ledger
+from live_bridge.ledger.wallet import Wallet
 from live_bridge.network import handshake, joining, retry
 from live_bridge.network.invites import Token
 from live_bridge.network.leave_command import leave
@@ -95,7 +97,9 @@ async def test_a_refused_token_ends_only_the_first_start(tmp_path, monkeypatch):
 @pytest.mark.usefixtures("problems")
 async def test_no_network_is_founded_on_other_terms_than_those_of_the_folders_ledger(tmp_path):
     alone = {"data_dir": str(tmp_path), "market": "open"}
-    await (await open_ledger(node_settings(None, alone), time.time, Mock())).close()
+    ledger = await open_ledger(node_settings(None, alone), time.time, Mock())
+    await Wallet(ledger, Identity(bytes(32)), 900.0, Mock(), asyncio.ensure_future).open()  # a peer's account
+    await ledger.close()
     public = alone | {"members.address": "127.0.0.1:1"}
     with pytest.raises(SettingsError, match="was created with"):
         await joining.enrol(node_settings(None, public | {"market": "quotes"}))

@@ -21,7 +21,7 @@ TERMS = load_terms("quotes")
 
 
 async def join(first, number=2, settings=None, models=(), **changes):
-    member = Member(number, first.world, settings=settings, **{"terms": TERMS} | changes)
+    member = Member(number, first.world, settings={"market": "quotes"} | (settings or {}), **{"terms": TERMS} | changes)
     member.models = dict(models)
     await first.round()
     await member.membership.join([{"id": first.id, "address": "http://first"}], 1.0)
@@ -31,7 +31,7 @@ async def join(first, number=2, settings=None, models=(), **changes):
 
 @pytest.fixture
 def ann():
-    return Member(1, {}, terms=TERMS)
+    return Member(1, {}, settings={"market": "quotes"}, terms=TERMS)
 
 
 async def test_both_sides_report_a_differing_price_once_until_one_restarts_with_the_same(ann):

@@ -290,7 +290,7 @@ def test_the_built_in_function_stands_in_for_one_that_fails(monkeypatch):
     assert log.warning.call_count == 1 and "test_quotes.py:" in str(log.warning.call_args.args[1])
 
 
-def test_a_new_node_defaults_to_quotes_and_an_existing_one_keeps_its_terms(tmp_path, monkeypatch):
+def test_a_folder_from_before_quotes_keeps_its_terms(tmp_path, monkeypatch):
     monkeypatch.setattr(factory.json_logs, "configure", Mock())
 
     def started(folder, **overrides):
@@ -301,7 +301,7 @@ def test_a_new_node_defaults_to_quotes_and_an_existing_one_keeps_its_terms(tmp_p
 
     (tmp_path / "node.key").touch()
     assert started(tmp_path) == started(tmp_path) == ("wwwserve", "policies_trained/ppo_wwwserve")
-    assert started(tmp_path / "new") == started(tmp_path / "new") == started(tmp_path, market="quotes") == ("quotes", "ppo_general")
+    assert started(tmp_path / "new") == started(tmp_path / "new") == ("open", "ppo_general")
 
 
 @pytest.mark.parametrize(("peers_terms", "result"), [({"quote_peers": 4}, "quoted"), ({}, "unsupported")])

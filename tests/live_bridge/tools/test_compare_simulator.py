@@ -285,7 +285,8 @@ def words(argv: list[str]) -> ClusterConfig:
 @pytest.mark.parametrize(
     ("argv", "check"),
     [
-        ([], lambda made: made.time_scale == 20.0 and made.nodes == 4),
+        ([], lambda made: made.time_scale == 15.0 and made.nodes == 6),
+        (["market=quotes"], lambda made: made.time_scale == 20.0 and made.nodes == 4),
         (["--scenario", "paper-4"], lambda made: made.nodes is None),
         (["--engine", "vllm", "--launch-model", "m"], lambda made: made.time_scale == 1.0 and made.ready_s > 600),
         (["--engine", "vllm", "--urls", "http://a, http://b"], lambda made: made.nodes == 2 and "providers=2" in made.scenario),

@@ -99,7 +99,7 @@ async def test_other_terms_are_found_before_the_node_starts(capsys, tmp_path):
     info = PAGES["/peer/v1/info"] | {"settings": {"market": "open", "market.payment": "asks"}}
     async with serving(status(200, orjson.dumps(info))) as (_, url):
         settings = {"engine.kind": "fake", "join": [url], "listen": f"127.0.0.1:{reserve_ports(1)[0]}", "policy": "paper"}
-        wrong = await lines_of(settings | {"data_dir": str(tmp_path)}, capsys)
+        wrong = await lines_of(settings | {"data_dir": str(tmp_path), "market": "quotes"}, capsys)
     assert "market is quotes here and open there, market.payment is null here and asks there" in wrong["peers"]
 
 

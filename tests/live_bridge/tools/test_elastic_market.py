@@ -44,10 +44,10 @@ def nodes_of(config, episode, folder):
         (["always_on", "ppo_elastic"], [], {"env", "market"}, set(), True),
         (["ppo_elastic"], ["--scenario", "tiny"], {"market"}, {"env=tiny"}, True),
         (["ppo_elastic"], ["market=quotes"], {"env"}, {"market=quotes"}, False),
-        (["ppo_elastic"], ["--engine", "vllm", "--urls", "http://127.0.0.1:1"], set(), {"env=wwwserve"}, False),
+        (["ppo_elastic"], ["--engine", "vllm", "--urls", "http://127.0.0.1:1"], {"env", "market"}, set(), True),
         (["ppo_elastic"], ["market.elastic=0"], {"env", "market"}, set(), False),
-        (["merit_order"], [], set(), {"env=waves", "market=elastic"}, True),
-        (["ppo_paper-2", "ppo_fleet_v2"], [], set(), {"env=wwwserve"}, False),
+        (["merit_order"], [], set(), {"env=waves", "market=open"}, True),
+        (["ppo_paper-2", "ppo_fleet_v2"], [], {"env", "market"}, set(), False),
     ],
 )
 def test_the_card_sets_what_the_command_line_leaves_open(policies, args, from_card, overrides, is_elastic):
@@ -66,7 +66,7 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
     episode = config.simulate([])
     nodes = nodes_of(config, episode, tmp_path)
     assert episode.terms["price_flex"] == 0.25 and len(nodes) == 6
-    assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
+    assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.99, "sleep")}
 
 
 @pytest.mark.parametrize(
@@ -98,8 +98,10 @@ def test_serve_compare_and_play_served_get_the_same_limits(tmp_path, monkeypatch
     make_batch = Mock(side_effect=InterruptedError)
     monkeypatch.setattr("wwwserve.agents.evaluation.episodes.make_batch", make_batch)
     simulation = Simulation(env=replace(setup.scenario, limits=OwnerLimits(**in_scenario)), market=setup.terms)
+    make_or_buy = given.get("capacity.make_or_buy", True)  # none of these cards advises against it
+    deployment = served.Deployment(policy, policy, reserve, serve.capacity.as_trained, make_or_buy)
     with pytest.raises(InterruptedError):
-        served.play_served(simulation, served.Deployment(policy, policy, reserve), episodes=1, seed=0)
+        served.play_served(simulation, deployment, episodes=1, seed=0)
     assert make_batch.call_args.args[0].env.limits == setup.scenario.limits
 
 

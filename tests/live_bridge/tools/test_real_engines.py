@@ -194,14 +194,15 @@ async def test_a_second_run_sends_other_prompts():
 
 
 def test_a_short_trial_is_watched_until_requests_are_due():
-    trial = simulate_until_due(config_of([], "--nodes", "1", "env.horizon_s=10"), ["paper"], 2)
+    trial = simulate_until_due(config_of([], "--nodes", "1", "market=quotes", "env.horizon_s=10"), ["paper"], 2)
     assert (trial.arrivals_until_s, trial.horizon_s) == (10, 45) and numbers(trial.played["paper"][0], trial)["slo_attainment"] > 0
 
 
 @pytest.mark.parametrize("policy", ["ppo_selfish", "pricing_rule"])
-def test_another_market_for_lack_of_sleep_mode_is_announced(policy, capsys):
+def test_engines_without_sleep_mode_stay_on_in_the_same_game(policy, caplog):
     config = config_of([policy], "--engine", "vllm", "--urls", f"http://127.0.0.1:{reserve_ports(1)[0]}")
-    assert not config.is_elastic and "has no sleep mode" in capsys.readouterr().err
+    assert config.is_elastic and "has no sleep mode" in caplog.text
+    assert not any(spec.releasable for spec in config.simulate([]).places)
 
 
 def test_a_file_of_engines_may_be_utf_16_and_name_files_beside_it(tmp_path):

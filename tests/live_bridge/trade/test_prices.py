@@ -356,7 +356,7 @@ def test_a_provider_keeps_its_engine_while_a_limit_keeps_requests_at_home():
         ({}, "open", OPEN_POLICY),
         ({"policy": "ppo_selfish"}, "elastic", "ppo_selfish"),
         ({"market": "pool"}, "pool", "ppo_general"),
-        ({"members.address": None}, "quotes", "ppo_general"),
+        ({"members.address": None}, "open", "ppo_general"),
     ],
 )
 def test_the_market_and_policy_of_a_new_network(tmp_path, given, market, policy):
