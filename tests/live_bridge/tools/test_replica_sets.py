@@ -11,6 +11,7 @@ import yaml
 from live_bridge import cli
 from live_bridge.api.router import _why_no_replica
 from live_bridge.config import DESCRIPTION_FILE
+from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_engine
 from live_bridge.http.server import HttpServer
@@ -93,6 +94,7 @@ async def test_a_running_node_s_replicas_are_counted_and_their_error_is_shown_on
     row = {"name": "pods", "wanted": 0, "running": 0, "max_replicas": 3, "error": None}
     node = Scene().node_status
     node.show_engines(lambda: {"replica_sets": [row]})
+    node.deployment = load_deployment(node_settings(None, {"policy": "always_on"}), 0).report()
 
     async def handle(request, response):
         response.send(200, [], orjson.dumps(node.state()))
