@@ -12,7 +12,7 @@ from typing import Any
 from benchmarks import routing
 from benchmarks.fleets.report import live_table
 from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
-from live_bridge.config import TARGET_POLICY, load_profile
+from live_bridge.config import load_profile
 from live_bridge.errors import UserError
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports, scratch_folder
 from live_bridge.tools.compare.metric_diff import numbers
@@ -21,6 +21,7 @@ from live_bridge.tools.traffic.scenario import Episode, RequestDetails, episode_
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.record_episode import EpisodeSetup, record_episode
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.envs.scenario import Scenario

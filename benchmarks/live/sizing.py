@@ -13,13 +13,13 @@ import numpy as np
 import yaml
 
 from benchmarks.measure import report
-from live_bridge.config import OPEN_POLICY
 from live_bridge.tools.check import engines, sizing
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import Array, verdicts
 from wwwserve.agents.evaluation.record_episode import STRIDE, EpisodeSetup, Settings, prepare
 from wwwserve.agents.evaluation.sample_episodes import make_batch, totals
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.conf.command_line import read_settings
 from wwwserve.market.queues import GOSSIP, MARKET
 

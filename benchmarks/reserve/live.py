@@ -7,13 +7,13 @@ from typing import Any
 
 from benchmarks.measure import report
 from live_bridge.clock import Clock
-from live_bridge.config import OPEN_POLICY
 from live_bridge.event_loop import run_loop
 from live_bridge.tools.cluster import cluster_config
 from live_bridge.tools.cluster.local_cluster import scratch_folder
 from live_bridge.tools.compare.metric_diff import numbers
 from live_bridge.tools.traffic.replay import processes, replay
 from live_bridge.tools.traffic.scenario import Episode, RunResult
+from wwwserve.agents.policies.registry import OPEN_POLICY
 
 REPLAYS = 10
 

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import yaml
 
-from live_bridge.config import OPEN_POLICY
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.engine.process import MADE_PYTHON, LaunchError, try_lock
@@ -34,6 +33,7 @@ from live_bridge.tools.cluster import cluster_config, hardware, real_engines
 from live_bridge.tools.cluster.local_cluster import on_signals, scratch_folder
 from live_bridge.tools.compare import behaviour
 from live_bridge.tools.single_engine import refuse_replica_sets
+from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.conf import ConfigError
 from wwwserve.reserve_model import FALLBACK
 

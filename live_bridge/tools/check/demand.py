@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from statistics import fmean, harmonic_mean
 from typing import Any
 
-from live_bridge.config import ELASTIC_INTERVAL_S
+from wwwserve.agents.policies.serving_setup import ELASTIC_INTERVAL_S
 from wwwserve.market import capacity
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 from wwwserve.market.profile import EngineProfile

@@ -25,9 +25,7 @@ from live_bridge.tools.cluster.local_cluster import NodeProcess, node, reserve_p
 from live_bridge.tools.single_engine import refuse_replica_sets
 from live_bridge.tools.traffic.scenario import Episode, ProviderSpec, simulate
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider
-from wwwserve.agents.policies.serving_setup import NODE_WORD as NODE_WORD  # noqa: PLC0414 - programs import these from here
-from wwwserve.agents.policies.serving_setup import OF_LIMITS as OF_LIMITS  # noqa: PLC0414
-from wwwserve.agents.policies.serving_setup import PolicyCard, local_market_setup
+from wwwserve.agents.policies.serving_setup import NODE_WORD, OF_LIMITS, PolicyCard, local_market_setup
 from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths

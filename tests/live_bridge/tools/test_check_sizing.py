@@ -8,12 +8,12 @@ import pytest
 from scipy import stats
 
 from live_bridge import cli
-from live_bridge.config import OPEN_POLICY
 from live_bridge.tools.check import demand, engines, sizing
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import power, verdicts
 from live_bridge.tools.compare.metric_diff import numbers
 from tests.live_bridge.tools.helpers import NORMAL, samples
+from wwwserve.agents.policies.registry import OPEN_POLICY
 
 POLICIES = "ppo_provider_v2", "always_on"
 

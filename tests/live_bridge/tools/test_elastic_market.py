@@ -11,7 +11,6 @@ import pytest
 import yaml
 
 from live_bridge import cli
-from live_bridge.config import default_miss_cost
 from live_bridge.deployment.policy_warnings import difference_from_training
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
@@ -23,6 +22,7 @@ from tests.live_bridge.tools.helpers import config_of
 from tests.live_bridge.tools.processes import ROOT
 from wwwserve.agents.evaluation import record_episode, served
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.serving_setup import default_miss_cost
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import read_settings
 from wwwserve.envs.batch import BatchedMarket

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.config import OPEN_POLICY, TokenPrice, TradeSettings, load_terms
+from live_bridge.config import TokenPrice, TradeSettings, load_terms
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
@@ -29,6 +29,7 @@ from live_bridge.trade.seller import ASK_S, Seller
 from tests.live_bridge.ledger.helpers import person
 from tests.live_bridge.real_nodes import market_file
 from tests.live_bridge.schedulers import PATIENT, UNLIMITED_PROVIDER, URGENT, limits, memory_books, news, runner_of, scheduler
+from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.conf import ConfigError
 from wwwserve.market.payment import Rates
 
