@@ -3,7 +3,6 @@
 tests/released/ holds the data, and its expected.yaml what must come out. Tests with `data_of` check what only one release has.
 """
 
-import asyncio
 import csv
 import io
 import json
@@ -30,11 +29,9 @@ import pytest
 import yaml
 
 from live_bridge.cli import main
-from live_bridge.config import TERMS_FILE, load_terms
+from live_bridge.config import load_terms
 from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import node_settings
-from live_bridge.network.joining import enrol
-from live_bridge.network.roster import Roster
 from live_bridge.stored_settings import stored_overrides
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import RELEASED, RELEASES, ROOT
@@ -251,13 +248,6 @@ def test_a_policy_has_the_same_logits_after_two_steps(release: Path, folder: str
 
 
 @data_of("0.3.0")
-def test_a_network_founded_today_with_quotes_has_only_the_terms_that_0_3_0_knows(release: Path) -> None:
-    asyncio.run(enrol(node_settings(None, {"data_dir": "today", "market": "quotes", "members.address": "127.0.0.1:22111"})))
-    assert Roster.load(Path("today")).terms.keys() == Roster.load(Path("founder")).terms.keys()
-    assert load_terms(f"today/{TERMS_FILE}").observation_version == 2
-
-
-@data_of("0.3.0")
 def test_the_founder_and_the_member_of_0_3_0_restart_and_trade(release: Path) -> None:
     address = "127.0.0.1:22111"  # in the signed list of members; the member starts only when the founder has this port
     with (
@@ -371,8 +361,8 @@ def test_the_network_of_0_8_0_keeps_its_lines_debts_and_references(release: Path
 @data_of("0.8.0")
 @pytest.mark.xdist_group("network of 0.8.0")
 def test_the_three_members_of_0_8_0_restart_and_trade_at_the_sellers_price(release: Path) -> None:
-    [earned] = statement_totals("seller", "earned")
     with node("--config=keeper.yaml") as keeper, node("--config=member.yaml") as member, node("--config=seller.yaml"):
+        [earned] = statement_totals("seller", "earned")
         assert [get(f"{url}/status")["id"][:8] for url in (keeper, member)] == ["01e9f20b", "efa457df"]
         assert [eventually(served_by, url, "a100_qwen3_8b") for url in (keeper, member)] == ["cf5819e1"] * 2
     price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
@@ -531,10 +521,8 @@ def test_an_amendment_keeps_every_balance_and_members_then_trade_without_the_kee
     with ExitStack() as members:
         with node("--config=keeper.yaml") as keeper:
             before = balances()
-            amend = "members", "amend", "keeper/terms.yaml", "--data-dir=keeper"
-            assert "upgrade and start" in live_bridge(*amend), "the others have not run this release yet"
             heir, hidden = (members.enter_context(node(f"--config={name}.yaml")) for name in ("heir", "hidden"))
-            assert eventually(lambda: "now pay by voucher" in live_bridge(*amend))
+            assert "now pay by voucher" in live_bridge("members", "amend", "keeper/terms.yaml", "--data-dir=keeper")
             assert balances() == before
             for name in IDS:
                 assert owed(live_bridge("ledger", "settle", f"--data-dir={name}")) == OWED

@@ -32,7 +32,9 @@ NEEDS_TORCHRL = {"wwwserve.MarketTorchEnv", "wwwserve.MarketTask"}
 ANNOUNCED_BREAKS = {
     *(f"wwwserve/{kind}-v{version}" for kind in ("market", "provider") for version in (1, 2, 3)),
     "wwwserve.MarketParallelEnv(market)",
+    "wwwserve.MarketParallelEnv(mask)",
     "wwwserve.MarketAECEnv(market)",
+    "wwwserve.MarketAECEnv(mask)",
     "wwwserve.terms(name)",
 }
 """What CHANGELOG.md gives an upgrade step for: environment ids, and changed defaults as FUNCTION(PARAMETER)."""
