@@ -943,7 +943,7 @@ def test_a_keeper_starts_on_its_backup(release):
     assert "2 accounts, 100040.000000 credits" in live_bridge("ledger", "audit", "backup")
 
 
-def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
+def test_the_market_with_quotes_plays_the_episodes_of_0_3_0() -> None:
     env = pettingzoo.make("parallel", "wwwserve/market-v4", market="quotes", mask="observation")
     # steps, return, attained, missed; None continues with the second episode of seed 1
     for seed, expected in (0, [240, 3131.8, 4491, 863]), (1, [240, 1495.0, 3640, 1399]), (None, [240, 52.3, 4766, 3509]):
@@ -955,7 +955,7 @@ def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
         assert totals.round(1).tolist() == expected
 
 
-def test_market_v2_plays_the_episodes_of_0_4_0() -> None:
+def test_the_elastic_market_plays_the_episodes_of_0_4_0() -> None:
     env = pettingzoo.make("parallel", "wwwserve/market-v4", market="elastic")
     # return, attained, missed, dollars, and a weighted sum of all observations; None continues with the second episode of seed 1
     for seed, options, fixed, expected in (
@@ -975,23 +975,24 @@ def test_market_v2_plays_the_episodes_of_0_4_0() -> None:
         assert list(map(round, np.sum(steps, axis=0).tolist(), (1, 0, 0, 3, 1))) == expected
 
 
+ELASTIC = {"market": "elastic"}
 OWN_MARKET = {"providers": 5, "reward": {"gpu_cost": 50, "team_share": 0.5}, "overrides": {"market.price_flex": 1}}
 
 
 @pytest.mark.parametrize(
-    ("version", "arguments", "seeds", "episode", "expected"),
+    ("name", "arguments", "seeds", "episode", "expected"),
     [  # steps, return, attained, missed, dollars, and sums of observations and masks
-        ("v2", {}, [2], 0, [120, 116.9, 3667, 577, 6.439, 21339.6, 14124]),
-        ("v2", {}, [4_000_000], 3, [120, 2514.0, 5401, 58, 6.153, 20250.3, 10032]),
-        ("v2", OWN_MARKET, [0], 0, [120, 1211.1, 3374, 1323, 4.459, 11199.2, 8928]),
-        ("v3", {}, [0], 0, [360, -2953.9, 225057, 1558, 144.288, 218648.2, 35368]),
-        ("v3", {}, [1], 0, [360, -1626.2, 8731, 0, 111.057, 185653.7, 35536]),
-        ("v3", {}, [1, None], 0, [360, -1919.5, 22844, 0, 64.64, 192883.8, 36251]),
-        ("v3", {}, [4_000_000], 3, [360, -240.0, 76838, 0, 16.72, 144613.6, 35276]),
+        ("market-v4", ELASTIC, [2], 0, [120, 116.9, 3667, 577, 6.439, 21339.6, 14124]),
+        ("market-v4", ELASTIC, [4_000_000], 3, [120, 2514.0, 5401, 58, 6.153, 20250.3, 10032]),
+        ("market-v4", ELASTIC | OWN_MARKET, [0], 0, [120, 1211.1, 3374, 1323, 4.459, 11199.2, 8928]),
+        ("fleet-v0", {}, [0], 0, [360, -2953.9, 225057, 1558, 144.288, 218648.2, 35368]),
+        ("fleet-v0", {}, [1], 0, [360, -1626.2, 8731, 0, 111.057, 185653.7, 35536]),
+        ("fleet-v0", {}, [1, None], 0, [360, -1919.5, 22844, 0, 64.64, 192883.8, 36251]),
+        ("fleet-v0", {}, [4_000_000], 3, [360, -240.0, 76838, 0, 16.72, 144613.6, 35276]),
     ],
 )
-def test_a_market_plays_the_episodes_of_0_5_0(version: str, arguments, seeds, episode: int, expected) -> None:
-    env = pettingzoo.make("parallel", f"wwwserve/market-{version}", **arguments)
+def test_a_market_plays_the_episodes_of_0_5_0(name: str, arguments, seeds, episode: int, expected) -> None:
+    env = pettingzoo.make("parallel", f"wwwserve/{name}", **arguments)
     for seed in seeds:
         env.reset(seed=seed, options={"episode": episode})
     random, totals = np.random.default_rng(0), np.zeros(7)
