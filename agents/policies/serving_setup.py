@@ -217,7 +217,7 @@ def _objectives(env: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, A
         deadline_s = given.get(f"slo_s.{tier}", math.inf)
         if deadline_s is None:  # the operator does not offer this tier
             continue
-        settings.setdefault("service_tier", tier)
+        settings["service_tier"] = max(tier, settings.get("service_tier", tier), key=TIER_NAMES.index)  # the least urgent
         for kind in ("slo_s", "ttft_s", "tpot_s"):
             if seconds := workload.get(kind):
                 key = f"{kind}.{tier}"

@@ -200,6 +200,13 @@ async def test_the_objectives_of_a_card_refuse_no_request(tmp_path: Path) -> Non
     assert served(f"--policy {policy} limits.reject_late=true").slo_s.priority == 35  # the owner's deadlines stay
 
 
+def test_requests_that_name_no_tier_get_the_least_urgent_one_of_the_training() -> None:
+    policy = edited(
+        "ppo_router", {"env.workloads.batch.service_tier": "priority", "env.workloads.interactive.service_tier": "flex"}
+    )
+    assert served(f"--policy {policy}").service_tier == served("--policy ppo_router").service_tier == "flex"
+
+
 def test_terms_of_no_shipped_market_outlast_a_restart_and_the_card() -> None:
     line = f"--policy {edited('ppo_router', {'market.miss_price': 3.0})}"
     assert load_terms(served(line).market).miss_price == 3
