@@ -108,7 +108,9 @@ def test_a_wrong_setting_is_refused_by_name_and_leaves_no_file(
 
 def test_a_wrong_setting_is_refused_before_anything_heavy_is_imported() -> None:
     heavy = "print([name for name in ('torch', 'numba', 'wandb') if name in sys.modules])"
-    script = f"import sys, train\ntry: train.main(['market.duel_rate=2'])\nexcept SystemExit: {heavy}"
+    script = (
+        f"import sys\nfrom wwwserve.agents.training import cli\ntry: cli.main(['market.duel_rate=2'])\nexcept SystemExit: {heavy}"
+    )
     done = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n" and "got 2" in done.stderr
 
