@@ -7,28 +7,18 @@ from pathlib import Path
 from typing import Any
 
 from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
-from wwwserve.agents.policies.training_terms import Training
+from wwwserve.agents.policies.training_terms import trained_terms
 from wwwserve.conf import ConfigError, flatten, load_checked
 from wwwserve.conf.command_line import overrides_for_terms
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import config_files
 from wwwserve.envs.scenario import Scenario
-from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN, Game, game_of
+from wwwserve.games import Game, game_of
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.market.observation import FLEET_VERSION, OPEN_VERSION
 
-_GAME_BY_OBSERVATION = {2: DISPATCH, 3: ELASTIC, FLEET_VERSION: FLEET, OPEN_VERSION: OPEN}
 _LABELS = ("env.name", "env.superseded_by")
 _Cards = Mapping[str, Mapping[str, Any]]
 """By the names of their policies."""
-
-
-def trained_terms(card: Mapping[str, Any]) -> MarketConfig:
-    """Return the terms on a card. If it states none, its observation tells the game."""
-    match card:
-        case {"config": {"market": dict() as market}}:
-            return Training({}, market, is_selfish=True).terms
-    return config_files.terms(_GAME_BY_OBSERVATION[card["observation"]["version"]].market)
 
 
 def trained_overrides(policies: Iterable[str], given: Mapping[str, str]) -> dict[str, Any]:

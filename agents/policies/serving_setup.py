@@ -2,12 +2,12 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
 from wwwserve.agents.policies.registry import CARD_FILE, advised_make_or_buy, advised_reserve, folder_of, read_card, sets_prices
-from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, training_in
+from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, trained_terms, training_in
 from wwwserve.conf import ConfigError
 from wwwserve.games import OPEN
 from wwwserve.market.action import TIER_NAMES
@@ -15,6 +15,7 @@ from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.reserve_model import FORMULA, LEARNED
 from wwwserve.served_limits import ADVISED, served_limits
 
@@ -69,6 +70,7 @@ class PolicyCard:
     price_check: Callable[[str], bool] | None = None  # whether the policy of a name sets prices; None = it does not
     reserve: str | None = None  # the advised one
     make_or_buy: bool | None = None  # whether it advises that limit
+    bare_export: Training | None = None  # only the terms of a card that has no scenario
 
     @classmethod
     def read(cls, policy: str) -> Self:
@@ -76,9 +78,15 @@ class PolicyCard:
         folder = folder_of(policy)
         card = read_card(folder) if folder else {}
         training = training_in(card)
-        return cls(
-            policy, training, None if training else config_in(card), sets_prices, advised_reserve(card), advised_make_or_buy(card)
-        )
+        fleet = None if training else config_in(card)
+        is_bare = card and not (training or fleet) and card["observation"]["version"] != FLEET_VERSION
+        bare = Training({}, asdict(trained_terms(card)), is_selfish=True) if is_bare else None
+        return cls(policy, training, fleet, sets_prices, advised_reserve(card), advised_make_or_buy(card), bare)
+
+    @property
+    def game(self) -> Training | None:
+        """The training whose terms the policy needs. A fleet's policy plays under any."""
+        return self.training or self.bare_export
 
     @property
     def sets_prices(self) -> bool:
@@ -88,7 +96,7 @@ class PolicyCard:
     @property
     def market(self) -> str | None:
         """The terms of its training, as `read_terms` takes them."""
-        training = self.training or self.fleet_training
+        training = self.game or self.fleet_training
         if training is None:
             return None
         return training.market_name or str((folder_of(self.name) or Path()).absolute() / CARD_FILE)
@@ -264,7 +272,9 @@ def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], sc
     """
     trained = [card for card in cards if card.training]
     training = trained[0].training if trained else None
-    market = MarketChoice(given["market"], "given") if "market" in given else _market_of_cards(trained)
+    market = (
+        MarketChoice(given["market"], "given") if "market" in given else _market_of_cards([card for card in cards if card.game])
+    )
     terms = read_terms(market.name)
     is_elastic = bool(given.get("market.elastic", terms.elastic))
     env = scenario.get(is_elastic, training.env if training else {})
@@ -292,10 +302,10 @@ def _market_of_cards(trained: Sequence[PolicyCard]) -> MarketChoice:
     if not trained:
         return MarketChoice(OPEN.market, "default")
     first, *others = trained
-    assert first.training is not None
+    assert first.game is not None
     assert first.market is not None
     for card in others:
-        if card.training and (difference := card.training.market_difference(first.training.terms)):
+        if card.game and (difference := card.game.market_difference(first.game.terms)):
             raise ConfigError(
                 f"command line: {first.name} was trained in market={first.market}, and {card.name} in market={card.market}, "
                 f"with {difference}; choose the terms for both with market=NAME"

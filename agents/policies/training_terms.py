@@ -7,8 +7,8 @@ from typing import Any, NamedTuple, Self
 
 from wwwserve.agents.policies.registry import CARD_FILE, THIS_POLICY, folder_of, read_card
 from wwwserve.conf import load, load_checked, names, validate
-from wwwserve.games import game_of
-from wwwserve.market.market_config import MarketConfig
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN, game_of
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.reserve_model import NAMED_RESERVES
 
@@ -16,6 +16,7 @@ DEFAULT_RATE = 400.0
 """Credits per unit of currency, as in the default reward."""
 MAX_NAMED = 4
 """Terms that a message names."""
+_GAME_BY_OBSERVATION = {2: DISPATCH, 3: ELASTIC, FLEET_VERSION: FLEET, OPEN_VERSION: OPEN}
 _FIRST_NAMED = ("payment", "elastic", "quote_peers")
 _FORMER_TERMS = {field.name: field.default for field in fields(MarketConfig) if field.default is not MISSING}
 """The values of terms that did not exist when an older card was written."""
@@ -109,10 +110,18 @@ def training_in(card: Mapping[str, Any]) -> Training | None:
     return None
 
 
+def trained_terms(card: Mapping[str, Any]) -> MarketConfig:
+    """Return the terms on a card. If it states none, its observation tells the game."""
+    match card:
+        case {"config": {"market": dict() as market}}:
+            return Training({}, market, is_selfish=True).terms
+    return load_checked(MarketConfig, "market", _GAME_BY_OBSERVATION[card["observation"]["version"]].market)
+
+
 def read_terms(market: str) -> MarketConfig:
     """Read terms by their name in conf/market, from a YAML file, or from the card of a policy. Raises ConfigError."""
-    if Path(market).name == CARD_FILE and (training := config_in(load("market", market)[0])):
-        return training.terms
+    if Path(market).name == CARD_FILE and "observation" in (card := load("market", market)[0]):
+        return trained_terms(card)
     return load_checked(MarketConfig, "market", market)
 
 

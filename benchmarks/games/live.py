@@ -10,7 +10,7 @@ from wwwserve.conf.run_folder import new_folder
 
 def compare(policy: str, time_scale: float) -> dict[str, Any]:
     folder = new_folder("runs/compare/games")
-    options = [f"--policies={policy}", f"--time-scale={time_scale:g}", f"--out={folder}"]
+    options = [f"--policies={policy}", f"--time-scale={time_scale:g}", f"--out={folder}", "node.capacity.as_trained=false"]
     done = subprocess.run([sys.executable, "-m", "live_bridge", "compare", *options], check=False)
     if done.returncode != 1:  # a missed bound is a result
         done.check_returncode()

@@ -53,7 +53,7 @@ def serve(stack: ExitStack, name: str, data_dir: Path | None) -> str:
     """Run a fake engine; with `data_dir`, behind a node that is told only its URL."""
     engine = [*BRIDGE, "fake-engine", "--engine-model=2", "--profile", name, "--port", "{port}"]
     url = stack.enter_context(running(engine, core=CORES[0])).url
-    return stack.enter_context(running(node([url], data_dir), "/ready", CORES[1])).url if data_dir else url
+    return stack.enter_context(running(node([url], data_dir, "market=null"), "/ready", CORES[1])).url if data_dir else url
 
 
 async def send(url: str, requests: Demand) -> tuple[int, float]:

@@ -96,7 +96,8 @@ def router(urls: Sequence[str], policy: str) -> list[str]:
 
 def node(urls: Sequence[str], data_dir: Path, *settings: str) -> list[str]:
     """Return the command of a node in front of engines."""
-    return [*BRIDGE, "serve", *(f"--engine={url}" for url in urls), "listen=127.0.0.1:{port}", f"data_dir={data_dir}", *settings]
+    own = "listen=127.0.0.1:{port}", f"data_dir={data_dir}", "market=quotes"
+    return [*BRIDGE, "serve", *(f"--engine={url}" for url in urls), *own, *settings]
 
 
 @contextmanager

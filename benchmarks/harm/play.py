@@ -108,7 +108,7 @@ async def _running_node(situation: Situation, engine_url: str, *, admission: boo
     """Start a new node, which has measured nothing yet. Its policy decides once, before the traffic."""
     with tempfile.TemporaryDirectory() as folder:
         values: dict[str, Any] = {"data_dir": folder, "listen": "127.0.0.1:0", "engine.url": engine_url, "log.level": "error"}
-        values |= {"policy": "local_only", "decision_interval_s": 3600, **OBJECTIVES, **situation.settings}
+        values |= {"market": "quotes", "policy": "local_only", "decision_interval_s": 3600, **OBJECTIVES, **situation.settings}
         values |= {"limits.admission": True} if admission else {"limits.admission": False, "limits.reject_set_back": False}
         if situation.believed is not None:
             file = Path(folder, "believed.yaml")

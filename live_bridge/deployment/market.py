@@ -1,10 +1,8 @@
 """Chooses a node's market, and keeps its terms in the data folder."""
 
-import asyncio
 import json
 import os
 import shlex
-from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -22,7 +20,6 @@ from live_bridge.config import (
     is_pool,
     load_terms,
 )
-from live_bridge.errors import UserError
 from live_bridge.ledger.own_ledger import KEY, fits_terms, has_other_accounts
 from live_bridge.private_files import write_private
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice, PolicyCard
@@ -31,14 +28,11 @@ from wwwserve.conf import ConfigError
 from wwwserve.games import OPEN, game_of
 from wwwserve.market.market_config import MarketConfig
 
-_ASKING_S = 5.0
-"""Wall-clock seconds for which a start waits for the terms of the network that it joins by URL."""
-
 
 def choose_market(settings: NodeSettings, card: PolicyCard | None, of_network: str | None = None) -> MarketChoice:
     """Return the market that is given, else that of the network or the folder, else that of the card, else the open one.
 
-    of_network   what `market_of_network` has found
+    of_network   that of a network which the node joins by URL, if it has answered
     errors       ConfigError for a policy that cannot play the network's game
     """
     if settings.market:
@@ -51,28 +45,28 @@ def choose_market(settings: NodeSettings, card: PolicyCard | None, of_network: s
         if conflict:
             raise ConfigError(f"policy: {conflict}; {_ways_out(card, stored)}")
         return stored
-    is_provisional = stored.source == "last run" and (settings.expects_peers or (card and card.training))
+    is_provisional = stored.source == "last run" and (settings.expects_peers or (card and card.game))
     return _market_of_card(settings, card) if conflict or is_provisional else stored
 
 
 def _market_of_card(settings: NodeSettings, card: PolicyCard | None) -> MarketChoice:
     """A fleet's policy plays in any market, so it does not choose that of a network."""
-    if card and card.market and (card.training or not settings.expects_peers):
+    if card and card.market and (card.game or not settings.expects_peers):
         return MarketChoice(card.market, "card")
     return MarketChoice(OPEN.market, "default")
 
 
 def _conflict(settings: NodeSettings, card: PolicyCard | None, terms: MarketConfig) -> str:
     """Say why a trained policy cannot play under these terms; empty if it can, or if its owner does not ask for that."""
-    if not (card and card.training) or settings.capacity.as_trained is False or settings.capacity.miss_worth_s:
+    if not (card and card.game) or settings.capacity.as_trained is False or settings.capacity.miss_worth_s:
         return ""
-    trained = card.training.terms
+    trained = card.game.terms
     if (bool(trained.payment), trained.elastic) == (bool(terms.payment), terms.elastic):
         return ""
     theirs = shipped_name(terms) or game_of(asdict(terms)).market
     return (
-        f"{card.name} was trained in market={card.training.market_name or game_of(card.training.market).market}, and cannot play "
-        f"in market={theirs} of this node's network: its training had {card.training.market_difference(terms)}"
+        f"{card.name} was trained in market={card.game.market_name or game_of(card.game.market).market}, and cannot play "
+        f"in market={theirs} of this node's network: its training had {card.game.market_difference(terms)}"
     )
 
 
@@ -117,31 +111,6 @@ def store_market(settings: NodeSettings, terms: MarketConfig) -> None:
     name, other = (TERMS_FILE, TRAINED_TERMS_FILE) if settings.setup.market.is_set else (TRAINED_TERMS_FILE, TERMS_FILE)
     write_private(folder / name, yaml.safe_dump(asdict(terms), sort_keys=False))
     (folder / other).unlink(missing_ok=True)
-
-
-async def market_of_network(settings: NodeSettings) -> str | None:
-    """Ask a network that the node joins by URL for the first time which market it has.
-
-    The answer is not verified, so only the terms of a shipped market count, and a later answer changes nothing.
-    """
-    if settings.market or not settings.join_urls:
-        return None
-    from live_bridge.factory import client_for
-    from live_bridge.peers.client import AddressPolicy
-    from live_bridge.peers.gossip import fetch_all_peer_info, load_known_peers
-    from live_bridge.peers.mismatches import shipped_market_in
-
-    folder, urls = Path(settings.data_dir), settings.join_urls
-    peers = load_known_peers(folder)
-    if peers and not {*peers, *(last_settings(folder) or {}).get("join", ())}.isdisjoint(urls):
-        return None
-    guard = AddressPolicy(settings.peers.allowed_networks, len(urls), _ASKING_S)
-    for url in urls:
-        with suppress(UserError, TimeoutError):  # the start reports why a node does not answer
-            async with asyncio.timeout(_ASKING_S / len(urls)), client_for(settings, url) as client:
-                answers, _ = await fetch_all_peer_info(client, guard, [url], settings.network, patience_s=_ASKING_S)
-            return shipped_market_in(answers[0].get("settings"))
-    return None
 
 
 def last_settings(folder: Path) -> dict[str, Any] | None:

@@ -506,6 +506,16 @@ def archive_of(path: Path) -> Path:
     return path.with_name(f"{path.stem}-archive")
 
 
+def files_of(path: Path) -> list[Path]:
+    """The database comes last: if a move is interrupted, no new copy begins beside the archive of the old one."""
+    return [one for one in (archive_of(path), *path.parent.glob(f"{path.name}-*"), path) if one.exists()]
+
+
+def rename_ledger(path: Path, target: Path) -> None:
+    for one in files_of(path):
+        one.rename(target.with_name(one.name.replace(path.stem, target.stem)))
+
+
 def archive_files(path: Path) -> list[Path]:
     """Return the finished archive files of a ledger."""
     return sorted(archive_of(path).glob("*.jsonl.gz"))

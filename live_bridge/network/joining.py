@@ -18,7 +18,8 @@ from live_bridge.factory import ledger_error, prepare_data_dir
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.local import open_ledger
-from live_bridge.ledger.own_ledger import KEY, make_way_for_settings
+from live_bridge.ledger.own_ledger import KEY
+from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.ledger.store import StoreError
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest

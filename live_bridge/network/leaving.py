@@ -9,9 +9,8 @@ from live_bridge.errors import UserError
 from live_bridge.ledger import own_ledger, rate
 from live_bridge.ledger.chain import Genesis, genesis_entry, read_genesis
 from live_bridge.ledger.copies import copy_path
-from live_bridge.ledger.sqlite import copy_file
+from live_bridge.ledger.sqlite import copy_file, rename_ledger
 from live_bridge.ledger.transactions import Settle
-from live_bridge.network.replica import rename_ledger
 from live_bridge.network.roster import FILE, Roster
 from live_bridge.private_files import write_private
 from live_bridge.trade import books

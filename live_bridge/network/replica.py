@@ -16,7 +16,7 @@ from live_bridge.ledger.copies import copy_path, sync_file, synced_at
 from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.rate import OWN_FILE
 from live_bridge.ledger.rules import LedgerRules
-from live_bridge.ledger.sqlite import SqliteStore, archive_of, is_damaged
+from live_bridge.ledger.sqlite import SqliteStore, files_of, is_damaged, rename_ledger
 from live_bridge.ledger.store import OPEN, Batch, StoreError
 from live_bridge.ledger.transactions import VerifiedTransaction
 
@@ -170,21 +170,11 @@ async def _append(store: SqliteStore, genesis: Genesis, head: ChainEntry, entrie
     await store.write([one for transactions in signed for one in transactions], lambda: entries[-1].at_us, replay)
 
 
-def _files_of(path: Path) -> list[Path]:
-    """The database comes last: if a move is interrupted, no new copy begins beside the archive of the old one."""
-    return [one for one in (archive_of(path), *path.parent.glob(f"{path.name}-*"), path) if one.exists()]
-
-
-def rename_ledger(path: Path, target: Path) -> None:
-    for one in _files_of(path):
-        one.rename(target.with_name(one.name.replace(path.stem, target.stem)))
-
-
 def set_aside(data_dir: Path, name: str = FILE) -> Path:
     """Move a closed ledger into a new folder, which is returned: it shows what was lost or rewritten."""
     folder = Path(mkdtemp(prefix="ledger-diverged-", dir=data_dir))
     companions = [data_dir / KEY, data_dir / OWN_FILE] if name == FILE else []
-    for path in companions + _files_of(data_dir / name):
+    for path in companions + files_of(data_dir / name):
         if path.exists():
             path.rename(folder / path.name)
     return folder

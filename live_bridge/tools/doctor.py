@@ -31,7 +31,7 @@ from live_bridge.config import (
     merged_settings,
 )
 from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.market import market_of_network
+from live_bridge.deployment.network_market import market_of_network
 from live_bridge.deployment.protections import protection_warnings
 from live_bridge.deployment.setup import completed
 from live_bridge.deployment.version import Version, reserve_version

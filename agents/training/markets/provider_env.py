@@ -10,10 +10,10 @@ import gymnasium
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.evaluation.trained_game import trained_terms
 from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.agents.policies.registry import CARD_FILE, HINDSIGHT, PolicyError, folder_of, read_card
+from wwwserve.agents.policies.training_terms import trained_terms
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.attributes import fixed
 from wwwserve.envs.env import MarketParallelEnv

@@ -275,7 +275,7 @@ def _market_and_scenario(
     words, trained, training = [], {}, setup.training
     if setup.market.source == "card" and training:
         trained["market"] = training.market
-    elif setup.market.source == "default":
+    elif setup.market.source != "given":
         words.append(f"market={setup.market.name}")
     if training and follows_scenario:
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})

@@ -10,11 +10,12 @@ import pytest
 import yaml
 
 from live_bridge.config import DESCRIPTION_FILE, NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, merged_settings
-from live_bridge.deployment.market import market_of_network
+from live_bridge.deployment.network_market import market_of_network
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError
 from live_bridge.ledger.local import open_ledger
-from live_bridge.ledger.own_ledger import KEY, NEW_KEY, make_way_for_settings
+from live_bridge.ledger.own_ledger import KEY, NEW_KEY
+from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.network.joining import enrol
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.api.sites import site, until

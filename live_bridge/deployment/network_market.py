@@ -1,0 +1,36 @@
+"""Asks a network that a node joins by URL for its market."""
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+
+from live_bridge.config import NodeSettings
+from live_bridge.deployment.market import last_settings
+from live_bridge.errors import UserError
+from live_bridge.factory import client_for
+from live_bridge.peers.client import AddressPolicy
+from live_bridge.peers.gossip import fetch_all_peer_info, load_known_peers
+from live_bridge.peers.mismatches import shipped_market_in
+
+_ASKING_S = 5.0
+"""Wall-clock seconds for which a start waits for the answer."""
+
+
+async def market_of_network(settings: NodeSettings) -> str | None:
+    """Return the market of a network that the node joins for the first time; None if it does not say.
+
+    The answer is not verified, so only the terms of a shipped market count, and a later answer changes nothing.
+    """
+    if settings.market or not settings.join_urls:
+        return None
+    folder, urls = Path(settings.data_dir), settings.join_urls
+    peers = load_known_peers(folder)
+    if peers and not {*peers, *(last_settings(folder) or {}).get("join", ())}.isdisjoint(urls):
+        return None
+    guard = AddressPolicy(settings.peers.allowed_networks, len(urls), _ASKING_S)
+    for url in urls:
+        with suppress(UserError, TimeoutError):  # the start reports why a node does not answer
+            async with asyncio.timeout(_ASKING_S / len(urls)), client_for(settings, url) as client:
+                answers, _ = await fetch_all_peer_info(client, guard, [url], settings.network, patience_s=_ASKING_S)
+            return shipped_market_in(answers[0].get("settings"))
+    return None

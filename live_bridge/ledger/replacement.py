@@ -1,0 +1,48 @@
+"""Moves a ledger that no peer has used out of the way of other terms."""
+
+import logging
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from tempfile import mkdtemp
+
+from live_bridge.config import NodeSettings, load_terms
+from live_bridge.errors import SettingsError
+from live_bridge.ledger.own_ledger import FILE, KEY, NEW_KEY, fits, has_other_accounts, summary_of
+from live_bridge.ledger.rate import SignedRate
+from live_bridge.ledger.sqlite import rename_ledger
+
+_LOG = logging.getLogger(__name__)
+
+
+def make_way_for_settings(settings: NodeSettings) -> None:
+    """Move an unshared ledger aside if the settings need another one.
+
+    errors   SettingsError if another process has it open
+    """
+    folder = Path(settings.data_dir)
+    summary = summary_of(folder) if settings.ledger.storage == "sqlite" else None
+    if summary is None or not any((folder / name).exists() for name in (KEY, NEW_KEY)) or has_other_accounts(settings):
+        return
+    rate = SignedRate.load(folder) if settings.is_derived("ledger.credits_per_unit") else None
+    has_rate = rate is None or rate.credits_per_unit == settings.ledger.credits_per_unit
+    if has_rate and fits(summary.genesis, load_terms(settings.market), settings.network, settings.time_scale):
+        return
+    _check_is_closed(folder / FILE)
+    archive = Path(mkdtemp(prefix="ledger-unused-", dir=folder))
+    if (folder / KEY).exists():
+        (folder / KEY).rename(folder / NEW_KEY)  # so that a start after a crash in these lines goes on from here
+    rename_ledger(folder / FILE, archive / FILE)
+    (folder / NEW_KEY).rename(archive / KEY)
+    _LOG.info("a new ledger begins with the new terms; the former one, which no peer has used, is in %s", archive)
+
+
+def _check_is_closed(file: Path) -> None:
+    """This also merges the log of a killed node into the file."""
+    try:
+        with closing(sqlite3.connect(file, timeout=1.0)) as database:
+            database.execute("PRAGMA locking_mode = EXCLUSIVE")
+            database.execute("BEGIN EXCLUSIVE")
+    except sqlite3.Error as error:
+        advice = "stop the node that runs in that folder, or use another data_dir"
+        raise SettingsError(f"{file}: has other terms, and cannot make way for a new ledger: {error}; {advice}") from None
