@@ -22,7 +22,7 @@ from tests.live_bridge.shifting_traffic import CHAT
 def test_default_nodes_keep_most_of_what_the_simulator_promises(settings):
     parser = argparse.ArgumentParser()
     cluster_config.add_arguments(parser)
-    config = cluster_config.read(parser.parse_args(["--seed=0", *settings]), ["ppo_provider"])
+    config = cluster_config.read(parser.parse_args(["--seed=0", "env.limits.as_trained=false", *settings]), ["ppo_provider"])
     episode = config.simulate(["ppo_provider"], replays=5)
     simulated = [numbers(run, episode) for run in episode.played["ppo_provider"]]
     scores = numbers(VirtualMarket(episode, "ppo_provider").play(), episode)

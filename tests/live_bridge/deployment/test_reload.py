@@ -122,7 +122,7 @@ async def test_a_reload_and_a_restart_agree(tmp_path, name):
             await nodes.revive(0)
             assert await in_force(nodes, state, logged) == after_reload
             if name == "provider of another market":
-                assert any("run: live_bridge serve" in line["what"] for line in log_of(nodes)[logged:])
+                assert any("meets other terms" in line["what"] for line in log_of(nodes)[logged:])
 
 
 async def test_a_restart_into_a_dry_run_starts_the_engine_that_the_node_has_released(tmp_path):
