@@ -131,16 +131,22 @@ class DashboardStream:
             await response.write(self._words)
             while (event := await viewer.next()) is not None:
                 await response.write(event)
-            await response.write(BYE)
+            if self._closed:
+                await response.write(BYE)
             response.end()
         finally:
             self._viewers.discard(viewer)
 
+    def disconnect(self) -> None:
+        """End every stream without BYE, so that browsers reconnect and their keys are checked again."""
+        for viewer in self._viewers:
+            viewer.end()
+        self._viewers.clear()
+
     def close(self) -> None:
         """End every stream after its queued events: the node is shutting down."""
         self._closed = True
-        for viewer in self._viewers:
-            viewer.end()
+        self.disconnect()
 
 
 def content_policy(page: bytes) -> bytes:
