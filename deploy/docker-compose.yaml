@@ -1,6 +1,7 @@
 # Two nodes with fake engines, which need no GPU:  docker compose -f deploy/docker-compose.yaml up --build
 # Add a third with vLLM on a local GPU:            docker compose -f deploy/docker-compose.yaml --profile gpu up --build
 # The API is at http://127.0.0.1:9000/v1, and the dashboard at http://127.0.0.1:9000/
+# The nodes ask for no API key, since their ports are published on loopback only.
 name: wwwserve
 
 x-node: &node
@@ -24,6 +25,7 @@ services:
       - --advertise=http://node-a:9000
       - --data-dir=/var/lib/wwwserve/node
       - peers.allowed_networks=[172.28.0.0/24]
+      - api.keys_file=null
     volumes: ["node-a:/var/lib/wwwserve/node"]
     ports: ["127.0.0.1:9000:9000"]
 
@@ -39,6 +41,7 @@ services:
       - --advertise=http://node-b:9000
       - --data-dir=/var/lib/wwwserve/node
       - peers.allowed_networks=[172.28.0.0/24]
+      - api.keys_file=null
     volumes: ["node-b:/var/lib/wwwserve/node"]
     ports: ["127.0.0.1:9001:9000"]
     depends_on:
@@ -57,6 +60,7 @@ services:
       - --advertise=http://node-gpu:9000
       - --data-dir=/var/lib/wwwserve/node
       - peers.allowed_networks=[172.28.0.0/24]
+      - api.keys_file=null
     volumes: ["node-gpu:/var/lib/wwwserve/node"]
     ports: ["127.0.0.1:9002:9000"]
     depends_on:

@@ -25,7 +25,7 @@ from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
 from live_bridge.deployment.market import store_market
-from live_bridge.deployment.protections import PROTECTIONS, protection_warnings, record_protections
+from live_bridge.deployment.protections import record_protections
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
@@ -304,11 +304,11 @@ class Node:
         self._cleanup.push_async_callback(self.completions.sizer.save)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
         if network:
-            network.guard(self.router, self.api_keys)
+            network.guard(self.router)
         elif self.settings.is_invite_only:
             from live_bridge.network.gate import refuse_strangers
 
-            self.router.add_gate(partial(refuse_strangers, self.api_keys))
+            self.router.add_gate(partial(refuse_strangers, self.router))
 
     async def _listen(self, server: HttpServer, tls: SSLContext | None) -> str:
         """Return the URL at which peers reach this node."""
@@ -318,24 +318,8 @@ class Node:
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
             raise UserError(f"listen: {host}:{port}: cannot be used: {reason}; choose another") from None
-        self._port = port
-        self._warn_of_lost_protections(self.settings)
         host = f"[{host}]" if ":" in host else host or "0.0.0.0"  # noqa: S104 - only its name
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
-
-    def _warn_of_lost_protections(self, settings: NodeSettings) -> None:
-        given: Container[str] = ()
-        with suppress(ConfigError):  # the file has changed since it was read
-            given = self._given_keys()
-        warnings = protection_warnings(settings, self._port, given)
-        problems = self.node_status.problems
-        for key in (*PROTECTIONS, "listen"):
-            subject = f"protection {key}"
-            if key not in warnings:
-                problems.clear(subject)
-            elif not problems.text_of(subject):
-                LOG.warning(warnings[key].text)
-                problems.show(subject, warnings[key].text, check=warnings[key].check, is_warning=True)
 
     def _remember(self, settings: NodeSettings) -> None:
         """Store what the next start compares its settings with. A start that fails stores nothing."""
@@ -395,6 +379,7 @@ class Node:
             (self.gossip_s, self.connector.gossip),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (PAGE_S * self.clock.time_scale, self._storage.open),
+            (PAGE_S * self.clock.time_scale, self._watch_keys),
             (MODELS_S * self.clock.time_scale, self._read_models),
             (MODELS_S * self.clock.time_scale, self._warn_of_unused_limits),
             (DAY_S * self.clock.time_scale, self._prune_logs),
@@ -434,9 +419,30 @@ class Node:
     def _on_hang_up(self) -> None:
         """Read the API keys at once: the rest of a reload can be rejected, or wait for a start or for an earlier reload."""
         self._hang_up.set()
-        if self.api_keys is not None:
-            with suppress(ApiKeysError):  # the reload reports it
-                self.api_keys.reload()
+        with suppress(ApiKeysError):  # the reload reports it
+            self._read_keys()
+
+    def _read_keys(self) -> None:
+        """Follow the file of API keys. Raises ApiKeysError, after the keys that it revokes or omits have stopped working."""
+        if self.api_keys is not None and self.api_keys.reload():
+            self.dashboard.disconnect()  # each browser shows its key again
+
+    async def _watch_keys(self) -> None:
+        try:
+            self._read_keys()
+        except ApiKeysError as error:
+            if not self.node_status.problems.text_of("keys"):
+                self.dashboard.disconnect()
+            self.node_status.problems.record("keys", f"{error}; the other keys stay in force meanwhile", check="users")
+        else:
+            self.node_status.problems.clear("keys")
+
+    def _keys_after_reload(self, settings: NodeSettings) -> ApiKeys | None:
+        """The keys of the same file keep what their limits have counted."""
+        if self.api_keys is not None and settings.api.keys_file and self.api_keys.path == Path(settings.api.keys_file):
+            self._read_keys()
+            return self.api_keys
+        return factory.api_keys(settings)
 
     async def _reload_on_signal(self) -> None:
         """Reload after each SIGHUP, until cancelled. Signals that arrive during a reload lead to one further reload."""
@@ -467,14 +473,17 @@ class Node:
     async def _reload(self) -> None:
         """Reload policy, engines and settings. If any file is invalid, all the old ones stay."""
         try:
-            if self.api_keys is not None:
-                self.api_keys.reload()
             deployment, waiting = await self._import_deployment()
+            api_keys = self._keys_after_reload(deployment.settings)
         except (ConfigError, ApiKeysError, UserError, OSError) as error:
             self._record_reload("rejected", f"not reloaded: {error}", [])
             LOG.warning("not reloaded", extra={"reason": str(error)} | self._deployment.log_fields())
             return
         settings = deployment.settings
+        if api_keys is not self.api_keys:
+            self.api_keys = api_keys
+            self.router.set_access(settings, api_keys)
+            self.dashboard.disconnect()
         await self.fleet.until_addable(settings)  # the old policy decides meanwhile
         logging.getLogger("live_bridge").setLevel(LEVELS[settings.log.level])
         self.delegation_client.buyer.limits = settings.trade
@@ -487,7 +496,6 @@ class Node:
             self.policy_runner.take(deployment.policy, settings.decision_interval_s)
             self._deploy(deployment)
             self._start_deciding()
-        self._warn_of_lost_protections(settings)
         self._remember(settings)
         await self._warn_of_unused_limits()
         keys = ", ".join(waiting)

@@ -30,8 +30,9 @@ import yaml
 
 from live_bridge.cli import main
 from live_bridge.config import load_terms
-from live_bridge.deployment.protections import protection_warnings
+from live_bridge.deployment.protections import check_protections
 from live_bridge.deployment.setup import node_settings
+from live_bridge.errors import SettingsError
 from live_bridge.stored_settings import stored_overrides
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import RELEASED, RELEASES, ROOT
@@ -810,16 +811,15 @@ def test_a_node_keeps_its_debt_and_follows_its_cards_advice_on_make_or_buy(relea
 
 
 @data_of("0.16.0")
-def test_a_node_keeps_its_market_and_debt_and_knows_the_protections_that_it_has_lost(release):
-    with node("--config=node.yaml") as url:
-        status = get(f"{url}/status")
-    assert (status["id"][:8], status["trade"]["owed"]) == ("476ab206", -3.682421)
-    assert node_settings(Path("node.yaml"), {}).market == "open"
-    lost = {"api.keys_file": "users.keys", "peers.require_max_tokens": True, "trade.budget_per_day": 100}
-    assert protection_warnings(node_settings(Path("node.yaml"), {}), 0).keys() == lost.keys()
-    assert not protection_warnings(node_settings(Path("node.yaml"), lost), 0)
-    with node("--config=node.yaml", "api.keys_file=users.keys") as url:
-        assert get(Request(f"{url}/v1/models", headers={"authorization": f"Bearer {Path('alice.key').read_text().strip()}"}))
+def test_a_node_keeps_its_market_its_debt_and_its_protections(release):
+    lost = "api.keys_file=users.keys", "peers.require_max_tokens=true", "trade.budget_per_day=100"
+    settings = node_settings(Path("node.yaml"), {})
+    with pytest.raises(SettingsError) as refusal:
+        check_protections(settings, ())
+    assert [line.partition(":")[0] for line in str(refusal.value).splitlines()] == [one.partition("=")[0] for one in lost]
+    with node("--config=node.yaml", *lost) as url:
+        status = get(Request(f"{url}/status", headers={"authorization": f"Bearer {Path('alice.key').read_text().strip()}"}))
+    assert (status["id"][:8], status["trade"]["owed"], settings.market) == ("476ab206", -3.682421, "open")
 
 
 @pytest.fixture

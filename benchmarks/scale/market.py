@@ -96,7 +96,7 @@ class Market:
         """Start the process of a node; all join the first."""
         words = [*node.config.words, f"--listen=0.0.0.0:{node.port}", f"--advertise={node.address}"]
         words += [] if node is self.nodes[0] else [f"--join={self.nodes[0].address}"]
-        node.process = node.host.start([*words, *settings], node.config.log)
+        node.process = node.host.start([*words, "api.keys_file=null", *settings], node.config.log)
 
     async def start(self, nodes: Sequence[Node]) -> None:
         """Start nodes at once, and wait until they are ready."""

@@ -3,7 +3,7 @@
 name: null                                    # shown on dashboards and in logs; null = the first 8 characters of the node's id
 data_dir: .live_bridge                        # folder of the node's key, ledger and event log
 listen: 127.0.0.1:9000                        # HOST:PORT; port 0 = any free port
-advertise: null                               # URL at which peers reach this node; null = http://LISTEN, or no peers if that is all addresses
+advertise: null                               # URL at which peers reach this node; null = http://LISTEN, or no peers if that is all addresses, or if a node with API keys has not asked for any
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: null                                  # terms of the market: a name in conf/market, or a YAML file; null = those of the network or data_dir, else of the policy's training, else open
@@ -85,12 +85,12 @@ trade:
   max_owed: null                              # credits owed to this node at which it stops selling until a settlement; null = no limit
   max_uncleared: null                         # credits that one buyer may owe this node by voucher, beyond which it needs an escrow; 0 = escrows only; null = a fifth of that buyer's line
 api:
-  keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
+  keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed, which you must set by name to serve other hosts
   default_max_tokens: 1024                    # limit that prices and API keys assume for a request that states none; it caps no forecast
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
   max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never
   stream_comments: true                       # false = blank lines replace a stream's comments, on which azure-ai-inference fails with `SSE event not supported`
-  cors_origins: []                            # websites whose scripts may use the node, such as https://chat.example.org; "*" = all
+  cors_origins: []                            # websites and apps whose scripts may use the node, such as https://chat.example.org or app://obsidian.md; "*" = all
 peers:
   allowed_networks: [127.0.0.0/8, "::1/128"]  # networks in which addresses of peers may lie
   signature_ttl_s: 30                         # s (wall clock) for which a signed message is valid

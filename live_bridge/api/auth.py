@@ -3,13 +3,10 @@
 Keys are neither logged nor forwarded: `passed_in` (execution/request.py) removes them, and all headers that identify the client.
 """
 
-import argparse
 import hmac
 import math
 import os
 import re
-import secrets
-import sys
 from collections import deque
 from collections.abc import Collection
 from datetime import UTC, date, datetime
@@ -20,7 +17,6 @@ from typing import NamedTuple
 import orjson
 
 from live_bridge.http.types import JSON, Headers
-from live_bridge.stored_settings import command_settings
 from live_bridge.token_bucket import WINDOW_S, TokenBucket
 from wwwserve.market.action import TIER_NAMES
 
@@ -97,7 +93,7 @@ class ApiKeys:
         tiers    service tiers that the node offers
         errors   ApiKeysError
         """
-        self._path, self._tiers = path, tiers
+        self.path, self._tiers = path, tiers
         self._secret = os.urandom(32)
         self._users: dict[bytes, ApiKey] = {}
         self._rates: dict[bytes, SlidingWindowLimiter] = {}
@@ -110,16 +106,16 @@ class ApiKeys:
         errors   ApiKeysError; the former keys stay in force, except those that the file revokes or omits
         """
         try:
-            facts = self._path.stat()
+            facts = self.path.stat()
             seen = (facts.st_mtime_ns, facts.st_size, facts.st_ino)
             if seen == self._seen:
                 return False
-            content = self._path.read_bytes()
+            content = self.path.read_bytes()
             self._apply_revocations(content.decode("utf-8-sig", errors="replace"))
             text = content.decode("utf-8-sig")
         except (OSError, UnicodeDecodeError) as error:
-            raise ApiKeysError(f"{self._path}: cannot be read: {error}") from None
-        found = read(text, str(self._path), self._tiers)
+            raise ApiKeysError(f"{self.path}: cannot be read: {error}") from None
+        found = read(text, str(self.path), self._tiers)
         rates = {user.digest: self._rate_of(user) for user in found}
         self._users = {self._lookup_key(user.digest): user._replace(tokens=self._bucket_of(user)) for user in found}
         self._rates = rates
@@ -141,6 +137,16 @@ class ApiKeys:
         now_s    monotonic seconds, for the rate limit
         unix_s   seconds since 1970, for the expiry date
         """
+        user = self.identify(headers, unix_s)
+        if isinstance(user, AuthFailure):
+            return user
+        wait_s = self._rates[user.digest].take(now_s)
+        if wait_s > 0.0:
+            return _denied("key_rate", 429, f"more than {user.per_minute} requests in 60 s", wait_s)
+        return user
+
+    def identify(self, headers: Headers, unix_s: float) -> ApiKey | AuthFailure:
+        """As `authenticate`, for a request that no rate limit counts."""
         key = api_key_in(headers)
         if key is None:
             return _denied("key_missing", 401, "send an API key: Authorization: Bearer KEY, or x-api-key: KEY", 0.0)
@@ -152,9 +158,6 @@ class ApiKeys:
             return _denied("key_revoked", 403, "this API key was revoked", 0.0)
         if user.ends is not None and datetime.fromtimestamp(unix_s, UTC).date() > user.ends:
             return _denied("key_expired", 403, f"this API key expired after {user.ends.isoformat()}", 0.0)
-        wait_s = self._rates[user.digest].take(now_s)
-        if wait_s > 0.0:
-            return _denied("key_rate", 429, f"more than {user.per_minute} requests in 60 s", wait_s)
         return user
 
     def _lookup_key(self, digest: bytes) -> bytes:
@@ -185,7 +188,7 @@ def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[Ap
         words = line.partition("#")[0].split()
         if not words:
             continue
-        user = _user(words, f"{source}, line {number}", tiers)
+        user = parse_key(words, f"{source}, line {number}", tiers)
         if user.digest in lines:
             raise ApiKeysError(f"{source}, line {number}: the key of line {lines[user.digest]} is listed twice; remove one")
         lines[user.digest] = number
@@ -193,7 +196,7 @@ def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[Ap
     return users
 
 
-def _user(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
+def parse_key(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
     if len(words) not in {4, 5, 6}:
         raise ApiKeysError(
             f"{source}: must be SHA-256 of the key, name, requests per minute, expiry (YYYY-MM-DD, - or revoked), "
@@ -268,40 +271,3 @@ def _denied(reason: str, status: int, text: str, wait_s: float) -> AuthFailure:
     if status == 429:
         headers += retry_after(wait_s)
     return AuthFailure(reason, status, headers, body)
-
-
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    jobs = parser.add_subparsers(dest="keys_job", required=True, metavar="add")
-    add = jobs.add_parser("add", help="make a key and print it; the file keeps only its SHA-256")
-    add.add_argument("name", metavar="NAME", help="name of the user, for limits and usage")
-    add.add_argument("--config", type=Path, metavar="FILE", help="settings of the node, of which api.keys_file is used")
-    add.add_argument("--file", type=Path, metavar="FILE", help="file of keys (default: api.keys_file, or users.keys in data_dir)")
-    add.add_argument("--requests", default=NEVER, metavar="N", help="limit per minute")
-    add.add_argument("--tokens", default=NEVER, metavar="N", help="limit per minute")
-    add.add_argument("--until", default=NEVER, metavar="YYYY-MM-DD", help="last day (UTC)")
-    add.add_argument("--tier", default=NEVER, metavar="TIER", help="service tier of requests that name none")
-
-
-def run(args: argparse.Namespace) -> int:
-    """Make a key: print it, and append its line to the file.
-
-    errors   ApiKeysError, ConfigError
-    """
-    settings = command_settings(args.config, None)
-    file = args.file or Path(settings.api.keys_file or Path(settings.data_dir) / "users.keys")
-    key = f"sk-{secrets.token_urlsafe(32)}"
-    words = [sha256(key.encode()).hexdigest(), args.name, args.requests, args.until, args.tokens, args.tier]
-    _user(words, "command line", settings.offered_tiers)
-    try:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        with file.open("a+b") as out:
-            out.seek(max(out.tell() - 1, 0))
-            is_cut = out.read() not in {b"", b"\n"}  # an editor has left out the end of the last line
-            out.write(b"\n" * is_cut + " ".join(words).encode() + b"\n")
-    except OSError as error:
-        raise ApiKeysError(f"{file}: cannot be written: {error}") from None
-    sys.stdout.write(f"{key}\n")
-    sys.stderr.write(
-        f"{args.name} is in {file}. Start the node with api.keys_file={file}, or send it SIGHUP if it has that already\n"
-    )
-    return 0

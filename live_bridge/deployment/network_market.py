@@ -7,7 +7,8 @@ from pathlib import Path
 from live_bridge.config import NodeSettings
 from live_bridge.deployment.market import last_settings
 from live_bridge.errors import UserError
-from live_bridge.factory import client_for
+from live_bridge.factory import authorities
+from live_bridge.http.client import HttpClient
 from live_bridge.peers.client import AddressPolicy
 from live_bridge.peers.gossip import fetch_all_peer_info, load_known_peers
 from live_bridge.peers.mismatches import shipped_market_in
@@ -30,7 +31,8 @@ async def market_of_network(settings: NodeSettings) -> str | None:
     guard = AddressPolicy(settings.peers.allowed_networks, len(urls), _ASKING_S)
     for url in urls:
         with suppress(UserError, TimeoutError):  # the start reports why a node does not answer
-            async with asyncio.timeout(_ASKING_S / len(urls)), client_for(settings, url) as client:
+            trust = authorities(settings) if url.startswith("https:") else None
+            async with asyncio.timeout(_ASKING_S / len(urls)), HttpClient(trust) as client:
                 answers, _ = await fetch_all_peer_info(client, guard, [url], settings.network, patience_s=_ASKING_S)
             return shipped_market_in(answers[0].get("settings"))
     return None

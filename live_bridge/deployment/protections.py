@@ -1,4 +1,4 @@
-"""Notices when a node runs without a protection that its data folder has had. That is a warning, since the owner may mean it."""
+"""Refuses to run a node that is open to everybody, or lacks a protection that its data folder has had, until its owner says so."""
 
 import json
 from collections.abc import Container
@@ -6,52 +6,79 @@ from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
 
-from live_bridge.config import DESCRIPTION_FILE, PROTECTIONS_FILE, NodeSettings, defaults
-from live_bridge.observability.faults import Problem
+from live_bridge.config import PROTECTIONS_FILE, NodeSettings, defaults
+from live_bridge.deployment.market import last_settings
+from live_bridge.errors import SettingsError
 from live_bridge.private_files import write_private
 from wwwserve.conf import flatten
 
-_INVITE = "join"
+_KEYS, _INVITE = "api.keys_file", "join"
 PROTECTIONS = {
-    "api.keys_file": ("users", "it serves everybody without an API key"),
-    "tls.cert_file": ("users", "prompts and API keys travel without TLS"),
-    _INVITE: ("peers", "it is no longer invite-only"),
-    "peers.require_max_tokens": ("peers", "peers may ask for answers of any length"),
-    "audits.share": ("peers", "it audits no answer of a peer"),
-    "trade.budget_per_day": ("credit", "its spending has no daily limit"),
-    "trade.max_price": ("credit", "only the market limits the prices that it pays"),
-    "trade.max_owed": ("credit", "it sells however much it is owed"),
-    "trade.max_uncleared": ("credit", "a buyer may owe it a fifth of that buyer's line"),
+    _KEYS: "serve everybody without an API key",
+    "tls.cert_file": "send prompts and API keys without TLS",
+    _INVITE: "no longer be invite-only",
+    "peers.require_max_tokens": "let peers ask for answers of any length",
+    "audits.share": "audit no answer of a peer",
+    "trade.budget_per_day": "spend without a daily limit",
+    "trade.max_price": "pay any price that the market allows",
+    "trade.min_price": "sell at any price that its policy asks",
+    "trade.max_owed": "sell however much it is owed",
+    "trade.max_uncleared": "let a buyer owe it a fifth of that buyer's line",
 }
-"""Settings whose default is off: the check of `doctor` that reports the loss, and its effect."""
+"""Settings whose default is off, and what a node would do without each."""
+_OPEN_PORT, _OPEN_ENGINE = "open:listen", "open:VLLM_API_KEY"
+"""In the file of protections: what the owner has agreed to serve without API keys."""
 
 
-def protection_warnings(settings: NodeSettings, port: int, given: Container[str] = ()) -> dict[str, Problem]:
-    """Return a warning for each lost protection that the owner has not `given`, by its key, and one for an open port."""
-    usual = dict(flatten(defaults()))
-    lost = _recorded(Path(settings.data_dir)) - _in_force(settings)
-    warnings = {}
-    for key, (check, effect) in PROTECTIONS.items():
-        if key in lost and key not in given:
-            what = "an invite or --public" if key == _INVITE else "this setting"
-            way_out = f"set it again, or confirm the change with {key}={json.dumps(usual[key])}"
-            warnings[key] = Problem(check, f"{key}: this node has run with {what}, and now {effect}; {way_out}", is_warning=True)
-    if settings.listens_everywhere and settings.advertise is None and settings.api.keys_file is None:
-        text = f"listen: anybody who reaches port {port} can use the engines; `live_bridge keys add` makes API keys"
-        warnings["listen"] = Problem("users", text, is_warning=True)
-    return warnings
+def check_protections(settings: NodeSettings, given: Container[str]) -> None:
+    """Raise SettingsError with a line for each protection that is missing, unless the owner has `given` its key."""
+    folder = Path(settings.data_dir)
+    usual, recorded = dict(flatten(defaults())), _recorded(folder)
+    last = dict(flatten(last_settings(folder) or {}))
+    lost = [key for key in PROTECTIONS if key in recorded - in_force(settings) and key not in given]
+    lines = []
+    for key in lost:
+        what = "an invite or --public" if key == _INVITE else "this setting"
+        again = f"set {key}={_as_setting(last[key])} again" if key in last and key != _INVITE else "set it again"
+        lift = f"lift it with {key}={json.dumps(usual[key])}"
+        lines.append(f"{key}: {folder} has run with {what}, and the node would now {PROTECTIONS[key]}; {again}, or {lift}")
+    if _KEYS not in given and _KEYS not in lost:
+        way_out = f"make a key with `live_bridge keys add NAME` and set {_KEYS}, or serve everybody with {_KEYS}=null"
+        lines += [f"{text}; {way_out}" for name, text in _openings(settings).items() if name not in recorded]
+    if lines:
+        raise SettingsError("\n".join(lines))
+
+
+def _as_setting(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+
+
+def _openings(settings: NodeSettings) -> dict[str, str]:
+    """Say how strangers would reach the engines of a node without API keys."""
+    openings: dict[str, str] = {}
+    if settings.api.keys_file:
+        return openings
+    if not settings.listens_on_loopback:
+        openings[_OPEN_PORT] = (
+            f"listen: anybody who reaches {settings.listen} could use the engines, since the node has no API keys"
+        )
+    if any(one.engine.inherited_key and one.engine.api_key_file is None for one in settings.per_entry()):
+        openings[_OPEN_ENGINE] = f"{_KEYS}: VLLM_API_KEY protects the engine, but the node would add it to anybody's requests"
+    return openings
 
 
 def record_protections(settings: NodeSettings, given: Container[str]) -> None:
-    """Store the protections in force, and lost ones until the owner turns them off by name. Raises WriteError."""
+    """Store the protections in force, and what the owner has agreed to leave open. Raises WriteError."""
     folder = Path(settings.data_dir)
     recorded = _recorded(folder)
-    keys = _in_force(settings) | {key for key in recorded if key not in given}
+    kept = {key for key in recorded & PROTECTIONS.keys() if key not in given}
+    agreed = {name for name in _openings(settings) if _KEYS in given or name in recorded}
+    keys = in_force(settings) | kept | agreed
     if keys != recorded or (keys and not (folder / PROTECTIONS_FILE).exists()):
         write_private(folder / PROTECTIONS_FILE, "".join(f"{key}\n" for key in sorted(keys)))
 
 
-def _in_force(settings: NodeSettings) -> set[str]:
+def in_force(settings: NodeSettings) -> set[str]:
     usual = dict(flatten(defaults()))
     keys = {key for key in PROTECTIONS.keys() - {_INVITE} if attrgetter(key)(settings) not in (usual[key], "", None)}
     return keys | {_INVITE} if settings.is_invite_only else keys
@@ -60,8 +87,5 @@ def _in_force(settings: NodeSettings) -> set[str]:
 def _recorded(folder: Path) -> set[str]:
     """A folder of release 0.15.0 or older has only the settings of its last run."""
     with suppress(OSError, ValueError):
-        return PROTECTIONS.keys() & (folder / PROTECTIONS_FILE).read_text(encoding="utf-8").split()
-    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
-        last = dict(flatten(json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"]))
-        return (PROTECTIONS.keys() & last.keys()) - {_INVITE}
-    return set()
+        return {*(folder / PROTECTIONS_FILE).read_text(encoding="utf-8").split()}
+    return (PROTECTIONS.keys() & dict(flatten(last_settings(folder) or {})).keys()) - {_INVITE}

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart, reloaded_settings
 from live_bridge.deployment.loading import Deployment, load_deployment
+from live_bridge.deployment.protections import in_force
 from live_bridge.engine.monitor import engine_key
 from live_bridge.errors import UserError
 from wwwserve.conf.validation import warn_once
@@ -22,6 +23,8 @@ def reload_deployment(initial: Deployment, read_settings: Callable[[], NodeSetti
             "restart the node, or restore the market and reload"
         )
     settings = reloaded_settings(initial.settings, fresh)
+    if late := ", ".join(sorted(in_force(fresh) - in_force(settings))):
+        raise UserError(f"{late}: a running node cannot take on this protection; restart the node to apply it")
     for one in settings.per_engine():  # files that an engine needs
         engine_profile(one.engine)
         engine_key(one)

@@ -219,6 +219,8 @@ class SqliteStore:
         self._number = 0
         path.parent.mkdir(parents=True, exist_ok=True)
         has_log = (log := Path(f"{path}-wal")).exists() and log.stat().st_size > 0
+        if make:
+            _make_private(path)
         self._turn = os.open(f"{path}-turn", os.O_RDWR | os.O_CREAT, 0o600)
         self._writer = ThreadPoolExecutor(1, "ledger-write")
         self._reader = ThreadPoolExecutor(1, "ledger-read")
@@ -444,6 +446,15 @@ def _stripped(entry: ChainEntry) -> ChainEntry:
     return entry if entry.body.startswith(_KEPT_BODIES) else entry._replace(body=b"")
 
 
+def _make_private(path: Path) -> None:
+    """Let only the owner read a ledger, also one that an earlier release has created. SQLite gives its logs the file's mode."""
+    if not path.exists():  # closing any descriptor of an open database would drop its locks
+        path.touch(0o600)
+    for one in files_of(path):
+        with suppress(OSError):  # another user may own it
+            one.chmod(one.stat().st_mode & 0o700)
+
+
 def _connect(path: Path, cleanup: ExitStack) -> sqlite3.Connection:
     db = sqlite3.connect(path, timeout=BUSY_S, isolation_level=None, check_same_thread=False)
     cleanup.callback(db.close)
@@ -477,9 +488,10 @@ def is_damaged(path: Path) -> bool:
 
 def _create_file(path: Path, content: bytes) -> None:
     """Create a file whole or not at all. If another store has created it meanwhile, that one stays."""
-    path.parent.mkdir(exist_ok=True)
+    path.parent.mkdir(0o700, exist_ok=True)
     part = path.with_suffix(f".{os.getpid()}.{os.urandom(4).hex()}")
     try:
+        part.touch(0o600)
         part.write_bytes(content)
         sync(part)
         with suppress(FileExistsError):
@@ -535,13 +547,14 @@ def backup(path: Path, target: Path) -> None:
     try:
         with TemporaryDirectory(prefix=f"{target.stem}-part-", dir=target.parent) as folder:
             part = Path(folder) / target.name
+            part.touch(0o600)
             with closing(sqlite3.connect(path, timeout=BUSY_S)) as source, closing(sqlite3.connect(part)) as copy:
                 source.backup(copy)
                 copy.execute("PRAGMA journal_mode = DELETE")
                 copy.execute("PRAGMA application_id = 0")
             files = archive_files(path)  # listed after the database is copied, which may lack their transactions
             if files:
-                archive_of(target).mkdir(exist_ok=True)
+                archive_of(target).mkdir(0o700, exist_ok=True)
                 for file in files:
                     copy_file(file, archive_of(target) / file.name)
                 sync(archive_of(target))

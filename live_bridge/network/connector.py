@@ -32,7 +32,7 @@ from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient
 from live_bridge.peers.clones import CloneError, UrlCloneCheck
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer
-from live_bridge.peers.gossip import Membership, fetch_all_peer_info, load_known_peers, record_receipt
+from live_bridge.peers.gossip import Membership, fetch_all_peer_info, forget_peers, load_known_peers, record_receipt
 from live_bridge.peers.messenger import Messenger
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.quotes import QUOTE, QuoteExchange
@@ -95,6 +95,7 @@ class NetworkConnector:
         self._cleanup = cleanup
         self._failed = failed
         self._latest_settings = node.settings
+        self._is_closed = node.settings.is_closed_to_peers
         self._terms = node.runner.config.terms
         self._data_dir = Path(node.settings.data_dir)
         self._retrier = Retrier(node.status.problems, self._data_dir)
@@ -178,7 +179,7 @@ class NetworkConnector:
         if not self._parts.storage_is_open.is_set():
             self._retrier.start_is_over.set()
             await self._parts.storage_is_open.wait()
-        self._absent = [] if self.network else load_known_peers(self._data_dir)
+        self._absent = [] if self.network or self._is_closed else load_known_peers(self._data_dir)
         self._clones = UrlCloneCheck(self._node, self._parts.client, self._address_policy)
         try:
             ledger = await self._retrier.run(find_ledger)
@@ -271,6 +272,10 @@ class NetworkConnector:
     def configure(self, settings: NodeSettings) -> None:
         """Apply reloaded settings, now or once the ledger answers."""
         self._latest_settings = settings
+        self._is_closed = settings.is_closed_to_peers
+        if self._is_closed:  # a reload may have added API keys
+            self._absent = []
+            forget_peers(self._node)
         if self.future_wallet.done():
             self.delegation_server.seller.limits = settings.trade
             self.judge_server.configure(settings.duels)
@@ -317,6 +322,8 @@ class NetworkConnector:
         return rounds
 
     async def gossip(self) -> None:
+        if self._is_closed:
+            forget_peers(self._node)  # the answer to an earlier round may have named some
         if self._is_connected:
             await self.membership.round()
         else:  # the scheduler also updates its own row in this round
@@ -373,7 +380,7 @@ class NetworkConnector:
             return ""
         if self._clearing:
             await self._clearing.clear_all()
-        return "" if ledger.routes and self._node.settings.is_closed_to_peers else ledger.url or self._parts.address
+        return "" if ledger.routes and self._is_closed else ledger.url or self._parts.address
 
     async def _must_use_copy(self) -> bool:
         return self.network is not None and await self.network.must_use_copy()
@@ -413,7 +420,7 @@ class NetworkConnector:
             await self.membership.round()
             with suppress(TimeoutError):
                 await asyncio.wait_for(asyncio.gather(*map(self.membership.exchange, peers)), SETTLING_S)
-            network.forget_peers()
+            forget_peers(self._node)
             running = set(self._node.runner.jobs)
             until_s = time.monotonic() + LEAVE_S
             await network.drain(until_s)

@@ -154,7 +154,7 @@ async def enrol(settings: NodeSettings) -> None:
     draft = key if key.exists() else folder / _DRAFT_KEY
     created = [path for path in (draft, *draft.parents) if not path.exists()]
     if created:
-        folder.mkdir(parents=True, exist_ok=True)
+        folder.mkdir(0o700, parents=True, exist_ok=True)
         write_private(draft, os.urandom(KEY_BYTES).hex() + "\n")
     try:
         roster = await _redeem(token, load(draft), settings) if token else _found(load(draft), settings)

@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from live_bridge import factory
-from live_bridge.api.auth import ApiKeys
 from live_bridge.api.router import Router
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
@@ -33,8 +32,7 @@ from live_bridge.network.mesh import Mesh
 from live_bridge.network.retry import report_clone
 from live_bridge.network.roster import Roster
 from live_bridge.peers.client import PeerClient
-from live_bridge.peers.gossip import WARN_S, Membership
-from live_bridge.scheduler.events import PeerLeaving
+from live_bridge.peers.gossip import WARN_S, Membership, forget_peer, forget_peers
 from live_bridge.trade.clearing import Clearing
 
 _LOG = logging.getLogger(__name__)
@@ -91,8 +89,8 @@ class Network:
     def uses_vouchers(self) -> bool:
         return bool(self._mesh.roster.vouchers) and self._allows_vouchers
 
-    def guard(self, router: Router, api_keys: ApiKeys | None) -> None:
-        self._gate = Gate(self._mesh, self._client, self._custody, self.admin, router, api_keys)
+    def guard(self, router: Router) -> None:
+        self._gate = Gate(self._mesh, self._client, self._custody, self.admin, router)
         router.add_gate(self._gate.intercept)
 
     async def start(self) -> factory.LedgerHandle | None:
@@ -266,12 +264,12 @@ class Network:
         self._mesh.clones.report(status.problems)
         if self._mesh.clones.is_clone:
             report_clone(status)
-            self.forget_peers()
+            forget_peers(self._node)
         elif _REMOVED in refusal and not self.is_keeper_linked:
             self._is_removed = True
             status.alone_reason = "this node was removed from its network"
             status.problems.record("removed", f"{refusal}, or run `live_bridge members leave`. The node serves its own users alone")
-            self.forget_peers()
+            forget_peers(self._node)
         elif self._is_removed and self.is_keeper_linked:
             self._is_removed = False
             status.alone_reason = ""
@@ -325,21 +323,10 @@ class Network:
         unknown = [peer for peer in self._mesh.roster.members if self._mesh.link_to(peer) and not self._node.directory.get(peer)]
         await asyncio.gather(*map(self._membership.exchange, unknown))
 
-    def forget_peers(self) -> None:
-        for record in list(self._node.directory.records()):
-            if record.id != self._mesh.me:
-                self._forget(record.id)
-
-    def _forget(self, peer: str) -> None:
-        node = self._node
-        node.directory.forget(peer)
-        if peer in node.runner.view.members():
-            node.runner.dispatch(PeerLeaving(peer))
-
     def _changed(self, former: Roster) -> None:
         roster = self._mesh.roster
         for peer in former.members.keys() - roster.members.keys() - {self._mesh.me}:
-            self._forget(peer)
+            forget_peer(self._node, peer)
             self._tell(f"{former.label(peer)} was removed")
         for peer in roster.members.keys() - former.members.keys():
             self._tell(f"{roster.label(peer)} has become a member")

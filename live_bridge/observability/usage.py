@@ -6,10 +6,13 @@ from collections import Counter, defaultdict
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from live_bridge.command_client import KEY_VARIABLE, command_client, node_url
+from live_bridge.config import NodeSettings
+from live_bridge.control import add_node_arguments
 from live_bridge.errors import UserError
-from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
-from live_bridge.tables import print_table
+from live_bridge.stored_settings import command_settings
+from live_bridge.tables import print_table, printable
 
 MOST_BYTES = 64 << 20
 HEAD = ("key", "model", "requests", "in time", "by peers", "prompt tokens", "answer tokens")
@@ -17,25 +20,29 @@ HEAD = ("key", "model", "requests", "in time", "by peers", "prompt tokens", "ans
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "url", nargs="?", default="http://127.0.0.1:9000", metavar="URL", help="of the node (default: http://127.0.0.1:9000)"
+        "url", nargs="?", metavar="URL", help=f"of a node, which gets the API key in {KEY_VARIABLE} (default: the own node)"
     )
+    add_node_arguments(parser)
 
 
 def run(args: argparse.Namespace) -> int:
-    rows = table(asyncio.run(_read(args.url.rstrip("/"))))
+    settings = command_settings(args.config, args.data_dir)
+    rows = table(asyncio.run(_read(settings, (args.url or node_url(settings)).rstrip("/"))))
     print_table([HEAD, *rows], text_columns=2)
     return 0
 
 
-async def _read(url: str) -> str:
+async def _read(settings: NodeSettings, url: str) -> str:
     """Read the metrics of a node.
 
     errors   UserError
     """
-    async with HttpClient() as client:
+    async with command_client(settings, url) as client:
         try:
             with await client.request("GET", f"{url}/metrics", first_byte_timeout_s=10.0) as reply:
                 text = (await reply.body(MOST_BYTES)).decode()
+                if reply.status == 403:
+                    raise UserError(f"{url}/metrics: refuses the request: {printable(text[:300])}")
         except HttpError as error:
             raise UserError(f"{error}; is the node running? Pass its URL as the argument") from None
     if "wwwserve_key_requests" not in text:

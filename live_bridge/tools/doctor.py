@@ -17,6 +17,7 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
+from live_bridge.command_client import command_client, node_url
 from live_bridge.config import (
     DNS_PREFIX,
     MAX_REPLICAS,
@@ -32,7 +33,7 @@ from live_bridge.config import (
 )
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.network_market import market_of_network
-from live_bridge.deployment.protections import protection_warnings
+from live_bridge.deployment.protections import check_protections
 from live_bridge.deployment.setup import completed
 from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.description import UNSTATED
@@ -104,11 +105,11 @@ async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
     for one in engines:
         load_profile(one.engine.profile)
     factory.api_keys(settings)
-    _, trust = factory.certificates(settings)
+    factory.certificates(settings)
     failures: tuple[type[Exception], ...] = (*user_errors(), ChainError, HttpError, StoreError)
     status = 0
-    async with HttpClient(trust=trust) as client:
-        doctor = Doctor(settings, client)
+    async with command_client(settings, node_url(settings), factory.authorities(settings)) as client:
+        doctor = Doctor(settings, client, given)
         checks: list[Check] = [("node", "", doctor.node)]
         for of_entry in await asyncio.gather(*(doctor.engine_checks(one, is_named=len(engines) > 1) for one in engines)):
             checks += of_entry
@@ -126,22 +127,11 @@ async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
             except failures as error:
                 lines = [("wrong", str(error))]
                 status = 1
-            if warnings := [("warn", text) for text in doctor.reported_warnings(name, given)]:
+            if warnings := [("warn", text) for text in doctor.reported_warnings(name)]:
                 lines = [line for line in lines if line[0] != "ok"] + warnings
             for verdict, text in lines:
                 sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
     return status
-
-
-def node_url(settings: NodeSettings) -> str:
-    """Return the URL of a node for programs on its host."""
-    host, port = settings.address()
-    if settings.listens_everywhere:
-        host = "::1" if ":" in host and "ffff" not in host.lower() else "127.0.0.1"
-    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    if settings.tls.cert_file:  # a certificate is for a name
-        return settings.advertise or f"https://{address}"
-    return f"http://{address}"
 
 
 def _check_sharing(host: hardware.Hardware, gpu: hardware.Gpu, engines: list[EngineSettings]) -> None:
@@ -184,8 +174,9 @@ async def _check_single_address(engine: EngineSettings) -> str:
 class Doctor:
     """The checks of one node. Each returns what it has found, or raises an error that says what to do."""
 
-    def __init__(self, settings: NodeSettings, client: HttpClient) -> None:
+    def __init__(self, settings: NodeSettings, client: HttpClient, given: Container[str] = ()) -> None:
         self._settings, self._client = settings, client
+        self._given = given
         self._address_policy = AddressPolicy(settings.peers.allowed_networks, MOST_CLOCKS + len(settings.join), LOOK_UP_S)
         self._status: dict[str, Any] | None = None  # of the running node
         self._ledger_url = settings.ledger.url
@@ -378,11 +369,10 @@ class Doctor:
         if fault := (self._status or {}).get("faults", {}).get(check):
             raise UserError(fault)
 
-    def reported_warnings(self, check: str, given: Container[str] = ()) -> list[str]:
-        """Return the warnings of the running node, or else those of a start with these settings."""
+    def reported_warnings(self, check: str) -> list[str]:
+        """Return the warnings of the running node."""
         if self._status is None:
-            warnings = protection_warnings(self._settings, self._settings.address()[1], given)
-            return [warning.text for warning in warnings.values() if warning.check == check]
+            return []
         problems = self._status.get("problems", ())
         return [problem["text"] for problem in problems if problem["check"] == check and problem["is_warning"]]
 
@@ -407,9 +397,10 @@ class Doctor:
         return f"{data_dir} can be written"
 
     async def users(self) -> str:
-        """Ask the running node why the latest request for a model has failed, if it has."""
+        """Ask the running node why the latest request for a model has failed, if it has, and whether it would start."""
         self._raise_reported("users")
         self._raise_reported("engine")
+        check_protections(self._settings, self._given)
         return "no model is failing" if self._status else "only a running node knows whether their requests fail"
 
     async def load(self) -> str:

@@ -16,9 +16,9 @@ from typing import Any
 import orjson
 
 from live_bridge import control
+from live_bridge.command_client import command_client
 from live_bridge.config import NETWORK_FILE, NodeSettings
 from live_bridge.errors import UserError
-from live_bridge.factory import client_for
 from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, read_genesis
@@ -354,7 +354,7 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
         finally:
             await store.close()
         return
-    async with client_for(settings, url) as client:
+    async with command_client(settings, url) as client:
         pages = partial(read_entries, client, url)
         genesis = read_genesis((await pages(0, 1))[0].body)
         view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts?since=0", b""), genesis, "0")  # clears nothing

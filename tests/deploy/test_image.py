@@ -49,7 +49,8 @@ def wait_for_trade(docker):
 
 def start(docker, arguments):
     docker.run(
-        f"docker rm -fv one; docker run -d --pull never --name one -p 127.0.0.1:{ALONE}:9000 {arguments} --listen 0.0.0.0:9000"
+        f"docker rm -fv one; docker run -d --pull never --name one -p 127.0.0.1:{ALONE}:9000 {arguments} --listen 0.0.0.0:9000 "
+        "api.keys_file=null"
     )
 
 
@@ -109,7 +110,7 @@ def test_an_upgraded_image_shows_the_data_that_its_owner_has_mounted(docker, rel
 @pytest.mark.usefixtures("former_images")
 def test_compose_keeps_the_anonymous_volume_of_a_former_image_if_the_service_lists_its_path(docker):
     compose = "docker compose -p upgraded -f /srv/upgraded.yaml"
-    service = {"command": "serve --engine fake --listen 0.0.0.0:9000", "ports": [f"127.0.0.1:{ALONE}:9000"]}
+    service = {"command": "serve --engine fake --listen 0.0.0.0:9000 api.keys_file=null", "ports": [f"127.0.0.1:{ALONE}:9000"]}
     docker.run("docker rm -fv one")
     identities = set()
     try:

@@ -13,6 +13,7 @@ from typing import Any, Self
 
 import yaml
 
+from live_bridge.command_client import CommandClient
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Headers, HttpError, Request
@@ -285,12 +286,14 @@ async def running_nodes(
     market = market_file(folder, **({"duel_rate": 0, "gossip_s": 0.3} | (terms or {})))
     ports = reserve_ports(len(engines))
     urls = [f"http://127.0.0.1:{port}" for port in ports]
-    client = HttpClient()
+    data_dirs = [folder / f"n{k}" / "data" for k in range(len(engines))]
+    client = CommandClient(dict(zip(urls, data_dirs, strict=True)))
+    if len(engines) > 1 and "keys_file" in settings.get("api", {}):  # such a node takes peers only if asked to
+        settings["peers"] = {"allowed_networks": ["127.0.0.0/8"]} | settings.get("peers", {})
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0))
         stack.push_async_callback(client.close)
         members = []
-        data_dirs = [folder / f"n{k}" / "data" for k in range(len(engines))]
         for k, engine in enumerate(engines):
             real = {"kind": "vllm", "url": engine.url, "metrics_interval_s": 0.2, "metrics_max_age_s": 2.0}
             values = settings | {

@@ -436,6 +436,7 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
         # escrows last as long as in the simulator
         "ledger": {"escrow_ttl_s": 2.0 * episode.horizon_s},
         "limits": {"shutdown_grace_s": 2},
+        "api": {"keys_file": None},  # the simulated users have none, also where VLLM_API_KEY is set
     }
     if episode.is_elastic:
         values["ledger"]["credits_per_unit"] = max(load_terms(str(terms)).miss_price, 1e-9) / episode.reward.miss_cost

@@ -145,6 +145,7 @@ async def site(folder, engine_count=1, model="m", **settings):
             "slo_s.flex": SLO_S,
             "service_tier": "flex",
             "peers.allowed_fields": ["*"],
+            "peers.allowed_networks": ["127.0.0.0/8"],  # with keys, it takes peers only if asked to
         }
         folder.mkdir(exist_ok=True)
         keys = [f"{sha256(key.encode()).hexdigest()} {key} - - {limit} -\n" for key, limit in (("ample", "-"), ("spent", 1))]

@@ -338,6 +338,7 @@ async def test_a_start_command_may_stay_in_the_foreground_and_a_slow_launch_hold
 async def test_a_node_for_remote_clients_needs_no_address_for_peers_and_is_closed_to_them(tmp_path):
     [port] = reserve_ports(1)
     args = ["serve", "--engine", "fake", "--engine", "fake", "--listen", f"0.0.0.0:{port}", "--data-dir", str(tmp_path)]
+    args.append("api.keys_file=null")
     node = await asyncio.create_subprocess_exec(sys.executable, "-m", "live_bridge", *args, stderr=asyncio.subprocess.PIPE)
     try:
         while b'"ready"' not in (line := await node.stderr.readline()):

@@ -16,7 +16,7 @@ from live_bridge.ledger import sqlite
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.local import LocalLedger, open_ledger
 from live_bridge.ledger.own_ledger import FILE, KEY
-from live_bridge.ledger.sqlite import SqliteStore
+from live_bridge.ledger.sqlite import SqliteStore, backup
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 
@@ -176,3 +176,14 @@ async def test_an_archive_makes_room_in_the_file(tmp_path: Path, monkeypatch: py
         before = pages_in_use()
         await ledger.store.archive()
         assert pages_in_use() < 0.6 * before
+
+
+async def test_only_its_owner_can_read_a_ledger_of_any_release_or_its_backup(tmp_path):
+    settings = node_settings(None, {"data_dir": str(tmp_path)})
+    await (await open_ledger(settings, time.time, print)).close()
+    assert (tmp_path / FILE).stat().st_mode & 0o077 == 0
+    (tmp_path / FILE).chmod(0o644)
+    ledger = await open_ledger(settings, time.time, print)
+    backup(tmp_path / FILE, tmp_path / "copy.sqlite")
+    assert {path.stat().st_mode & 0o077 for path in tmp_path.glob("*.sqlite*")} == {0}
+    await ledger.close()

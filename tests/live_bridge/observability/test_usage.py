@@ -28,7 +28,7 @@ def test_use_is_counted_by_key_and_model_here_and_at_peers(tmp_path: Path, capsy
                 assert code == 200
             code, _, _ = await nodes.ask(0, model="no such name", headers=[(b"authorization", b"Bearer bob")])
             assert code == 404
-            assert await asyncio.to_thread(command, ["usage", nodes.urls[0]]) == 0
+            assert await asyncio.to_thread(command, ["usage", "--data-dir", str(nodes.data_dirs[0])]) == 0
 
     asyncio.run(scene())
     head, *rows = capsys.readouterr().out.splitlines()

@@ -1,0 +1,148 @@
+"""Who may read from a node, join it, or call it from a browser."""
+
+import json
+import time
+from hashlib import sha256
+
+import pytest
+
+from live_bridge.api.browser_guard import foreign_host
+from live_bridge.api.owner_key import is_owner_key, owner_key
+from live_bridge.command_client import KEY_VARIABLE, CommandClient
+from live_bridge.config import defaults, merged_settings
+from live_bridge.errors import UserError
+from live_bridge.http.types import Request
+from live_bridge.identity import Identity
+from tests.live_bridge.api.sites import site, until
+from tests.live_bridge.serving import serving
+from wwwserve.conf import ConfigError
+
+PRIVATE = "/status", "/requests", "/metrics", "/dashboard/events"
+LONE = {"peers.allowed_networks": defaults()["peers"]["allowed_networks"]}
+
+
+async def get(one, path, key=None, host=None, method="GET", body=b""):
+    headers = [(b"authorization", b"Bearer " + key)] if key else []
+    headers += [(b"host", host)] if host else []
+    with await one.client.request(method, one.url + path, headers, body) as reply:
+        return reply.status
+
+
+@pytest.mark.promise("S3")
+async def test_what_is_private_needs_a_key_also_on_loopback_and_uses_up_no_limit(tmp_path):
+    file = tmp_path / "limited"
+    file.write_text(f"{sha256(b'once').hexdigest()} ann 1 -\n{sha256(b'gone').hexdigest()} bob - revoked\n")
+    async with site(tmp_path, **{"api.keys_file": str(file)}) as one:
+        owners = owner_key(one.node.identity)
+        for path in PRIVATE:
+            statuses = [await get(one, path, key) for key in (None, b"guess", b"gone", b"once", owners)]
+            assert statuses == [401, 401, 403, 200, 200]
+        assert [await get(one, path) for path in ("/", "/health", "/ready", "//status")] == [200, 200, 200, 401]
+        assert [await get(one, "/v1/models", key) for key in (b"once", owners)] == [200, 401]
+
+
+async def test_only_a_key_learns_from_ready_why_an_engine_is_down(tmp_path):
+    async with site(tmp_path) as one:
+        one.node.router._can_serve = lambda: False
+        for headers, is_told in ([], False), ([(b"x-api-key", b"ample")], True):
+            with await one.client.request("GET", f"{one.url}/ready", headers) as reply:
+                assert (reply.status, b"does not answer" in await reply.body(1000)) == (503, is_told)
+
+
+def test_an_owners_key_expires_and_fits_one_node():
+    mine, other = Identity(bytes(32)), Identity(bytes(31) + b"1")
+    assert is_owner_key(mine, owner_key(mine))
+    forged = owner_key(mine).replace(b"owner.", b"owner.9")
+    for key in owner_key(other), owner_key(mine, int(time.time()) - 1), forged, b"owner..", b"owner.\xff.a":
+        assert not is_owner_key(mine, key)
+
+
+async def test_a_command_shows_keys_only_to_the_server_that_they_are_for(tmp_path, monkeypatch):
+    seen = []
+
+    async def refuse(request, response):
+        seen.append(request.header(b"authorization"))
+        response.send(401, [], b"")
+
+    monkeypatch.setenv(KEY_VARIABLE, "ample")
+    async with site(tmp_path) as one, serving(refuse) as (_, other):
+        for client in CommandClient({one.url: tmp_path}), CommandClient({}, one.url):
+            async with client:
+                for url, status in (one.url, 200), (other, 401):
+                    with await client.request("GET", f"{url}/status") as reply:
+                        assert reply.status == status
+        assert seen == [None, None]
+        monkeypatch.delenv(KEY_VARIABLE)
+        async with CommandClient({}, one.url) as client:
+            with pytest.raises(UserError, match=f"needs a key.*{KEY_VARIABLE}"):
+                await client.request("GET", f"{one.url}/status")
+
+
+async def test_a_node_with_keys_takes_no_peers_that_its_owner_has_not_asked_for(tmp_path):
+    async with site(tmp_path / "owner", **LONE) as owner:
+        for path in "/peer/v1/info", "/ledger/v1/accounts":
+            assert await get(owner, path, b"ample") == 403
+        async with site(tmp_path / "colleague", join=[owner.url]) as colleague:
+            assert "serves clients only" in json.dumps(colleague.node.node_status.problems.report())
+            assert not owner.node.runner.view.peers_alive()
+
+
+@pytest.mark.parametrize(
+    "asked", [{"advertise": "http://a:1"}, {"join": ["http://a:1"]}, {"peers.allowed_networks": ["10.0.0.0/8"]}]
+)
+def test_a_node_with_keys_takes_peers_once_its_owner_asks(tmp_path, asked):
+    assert not merged_settings(None, {"data_dir": str(tmp_path), "api.keys_file": "keys"} | asked).is_closed_to_peers
+
+
+async def test_a_key_that_leaves_the_file_stops_working_without_a_signal(tmp_path):
+    async with site(tmp_path) as one:
+        (tmp_path / "keys").write_text("")
+        await until(lambda: not one.node.api_keys._users)
+        assert await get(one, "/status", b"ample") == 401
+
+
+async def test_a_node_without_keys_answers_no_rebound_name(tmp_path):
+    async with site(tmp_path, **{"api.keys_file": None}) as one:
+        for path in *PRIVATE, "/":
+            assert [await get(one, path, host=host) for host in (b"evil.example:9000", b"localhost:9000")] == [403, 200]
+        assert [await get(one, path, host=b"llm.example.org") for path in ("/ready", "/v1/models")] == [200, 200]
+
+
+@pytest.mark.parametrize(
+    ("host", "given", "is_foreign"),
+    [
+        ("evil.example", {}, True),
+        ("127.0.0.1.evil.example:9000", {}, True),
+        ("evil.example.:9000", {"listen": "0.0.0.0:9000"}, True),
+        ("[::1]:9000", {}, False),
+        ("10.0.0.8", {}, False),
+        ("node-a:9000", {}, False),
+        ("host.docker.internal:9000", {}, False),
+        ("GPU.example.org:9000", {"advertise": "http://gpu.example.org:9000"}, False),
+        ("llm.example.org", {"api.cors_origins": ["https://llm.example.org"]}, False),
+        ("llm.example.org", {"tls.cert_file": "node.pem"}, False),
+    ],
+)
+def test_which_hosts_a_browser_may_name(tmp_path, host, given, is_foreign):
+    request = Request("GET", "/v1/models", "", [(b"host", host.encode()), (b"user-agent", b"Mozilla/5.0")], b"")
+    assert bool(foreign_host(request, merged_settings(None, {"data_dir": str(tmp_path)} | given))) == is_foreign
+
+
+def test_prometheus_may_name_a_node_that_is_open_to_other_hosts(tmp_path):
+    request = Request("GET", "/metrics", "", [(b"host", b"gpu.example.org:9000"), (b"user-agent", b"Prometheus/3")], b"")
+    assert foreign_host(request, merged_settings(None, {"data_dir": str(tmp_path), "listen": "0.0.0.0:9000"})) is None
+
+
+async def test_a_base_url_may_end_in_a_slash(tmp_path):
+    async with site(tmp_path) as one:
+        assert await get(one, "/v1//models", b"ample") == 200
+        assert await get(one, "/v1//completions", b"ample", method="POST", body=b'{"prompt": "hi", "user": "a"}') == 200
+        assert one.engines[0].asked[-1].path == "/v1/completions"
+        assert await get(one, "//sleep", b"ample", method="POST") == 403
+
+
+def test_an_origin_may_have_any_scheme_but_no_path():
+    origins = ["app://obsidian.md", "tauri://localhost", "chrome-extension://abcdef", "vscode-webview://1a-2b", "http://[::1]:80"]
+    assert merged_settings(None, {"api.cors_origins": origins}).api.cors_origins == origins
+    with pytest.raises(ConfigError, match="without a path"):
+        merged_settings(None, {"api.cors_origins": ["https://chat.example.org/"]})
