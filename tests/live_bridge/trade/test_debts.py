@@ -111,7 +111,7 @@ def test_damaged_books_are_named(tmp_path):
 
 async def test_a_month_is_settled_while_the_next_one_trades(tmp_path, capsys):
     async def settle(*options):
-        assert await asyncio.to_thread(main, ["ledger", "settle", "--data-dir", str(tmp_path), *options]) == 0
+        assert await asyncio.to_thread(main, ["ledger", "settle", "--rate=400", "--data-dir", str(tmp_path), *options]) == 0
         return capsys.readouterr().out
 
     async def due(*options):
