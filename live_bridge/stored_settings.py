@@ -6,7 +6,16 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import DESCRIPTION_FILE, DNS_PREFIX, NETWORK_FILE, NodeSettings, defaults, given_keys, merged_settings
+from live_bridge.config import (
+    DESCRIPTION_FILE,
+    DNS_PREFIX,
+    NETWORK_FILE,
+    UNSTATED_OF_ENGINE,
+    NodeSettings,
+    defaults,
+    given_keys,
+    merged_settings,
+)
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from wwwserve.conf import flatten
@@ -25,7 +34,7 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
     try:
         description = orjson.loads(path.read_bytes())
         stored = dict(flatten(description["settings"]))
-        engines = _without_repeated_replicas([engine["entry"] for engine in description["engines"]])
+        engines = _without_repeated_replicas([UNSTATED_OF_ENGINE | engine["entry"] for engine in description["engines"]])
         stored |= dict(flatten({"engine": engines[0]})) if len(engines) == 1 else {"engines": engines}
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return {}

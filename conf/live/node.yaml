@@ -31,7 +31,7 @@ engine:
   name: null                                  # in metrics and commands; null = HOST:PORT
   replicas: []                                # URLs of further engines with the same settings, and no replica set: a short way to write `engines`
   aliases: []                                 # further names under which the node offers the engine's model
-  cost_per_hour: 1                            # while it is not released, in any currency
+  cost_per_hour: 1                            # while it is not released, in any currency; unless you set it, the price in dollars of a profile that you name
   profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, a YAML file, or GPU:MODEL
   learn_profile: true                         # correct the profile by the requests that the engine serves, and keep it in data_dir
   stream_usage: final                         # token counts that the node asks for in a stream: final | continuous (in each event) | none

@@ -325,3 +325,32 @@ def test_the_setup_follows_a_copy_and_a_reload_but_is_no_setting():
     assert "setup" not in asdict(derived)
     with pytest.raises(ConfigError, match="command line: setup is not a setting"):
         settings(setup="mine")
+
+
+A100, L4 = {"url": "http://a", "profile": "a100_qwen3_32b"}, {"url": "http://b", "profile": "l4_qwen3_8b"}
+
+
+@pytest.mark.parametrize(
+    ("given", "costs"),
+    [
+        ({}, [1.0]),
+        ({"engine.profile": "l4_qwen3_8b"}, [0.68]),
+        ({"engine.profile": "cpu_tiny"}, [1.0]),
+        ({"engine.profile": "own.yaml"}, [5.0]),
+        ({"engine": A100 | {"replicas": ["http://b"]}}, [2.74, 2.74]),
+        ({"engine": A100 | {"cost_per_hour": 1}}, [1.0]),
+        ({"engines": [A100, L4, "http://c"]}, [2.74, 0.68, 1.0]),
+        ({"engines": [A100, "http://c"], "engine.profile": "l4_qwen3_8b"}, [2.74, 0.68]),
+        ({"engines": [A100, L4 | {"cost_per_hour": 90}], "engine.cost_per_hour": 400}, [400, 90]),
+        ({"engines": ["http://c", L4 | {"cost_per_hour": 90}]}, [1.0, 90]),
+    ],
+)
+def test_an_engine_without_a_cost_has_the_price_of_the_profile_that_its_owner_names(given, costs, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("own.yaml").write_text("{defaults: [cpu_tiny], cost_per_hour: 5}")
+    assert [one.engine.cost_per_hour for one in node_settings(None, given).per_engine()] == costs
+
+
+def test_a_profiles_dollars_do_not_mix_with_a_stated_cost():
+    with pytest.raises(ConfigError, match=r"engines.0.cost_per_hour must be set.*2.74 dollars"):
+        node_settings(None, {"engines": [A100, L4 | {"cost_per_hour": 90}]})

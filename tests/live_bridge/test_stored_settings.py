@@ -1,6 +1,7 @@
 """Commands that read a node's folder use the settings of its last run."""
 
 import asyncio
+import csv
 import json
 import tarfile
 from pathlib import Path
@@ -44,8 +45,9 @@ def test_a_stopped_keeper_of_0_8_0_and_its_backup_settle_at_its_rate(capsys):
         assert cli.main(["ledger", "settle", "--rate=1", f"--data-dir={folder}"]) == 0
         out, err = capsys.readouterr()
         assert "0.414593" in out and "network's rate of 380" in err
-    assert cli.main(["ledger", "settle", "--data-dir=moved/backup"]) == 0
-    assert "stores no rate" in capsys.readouterr().err
+    assert cli.main(["ledger", "settle", "--csv", "--data-dir=moved/backup"]) == 0
+    out, err = capsys.readouterr()
+    assert "stores no rate" in err and {row["currency"] for row in csv.DictReader(out.splitlines())} == {""}
 
 
 @pytest.mark.parametrize("command", ["statement", "ledger settle", "members", "invite", "pause", "ledger pay 01234567 1"])
@@ -79,6 +81,8 @@ def test_a_config_file_overrides_only_the_stored_settings_that_it_names(tmp_path
     [
         {"engine.kind": "fake", "time_scale": 5, "ttft_s": 4},
         {"engines": ["http://a", "http://b"], "engine.kind": "vllm", "engine.priority_scheduling": True},
+        {"engine.profile": "a100_qwen3_8b", "engine.cost_per_hour": 1},
+        {"engines": ["http://a", {"url": "http://b", "profile": "a100_qwen3_8b"}]},
     ],
 )
 def test_the_stored_settings_rebuild_those_of_the_run(tmp_path, overrides):

@@ -140,6 +140,14 @@ def written_engines(folder):
     return [(one.engine.url, one.engine.max_replicas) for one in node_settings(folder / "node.yaml", {}).per_entry()]
 
 
+@pytest.mark.parametrize(("stated", "cost"), [({}, 2.74), ({"cost_per_hour": 1}, 1.0)])
+def test_a_plan_and_its_written_settings_keep_the_node_s_cost(tmp_path, stated, cost):
+    own = planned_from(tmp_path, {"url": "http://a:1", "profile": "a100_qwen3_8b"} | stated)
+    deployment.write_node(tmp_path, own, Row("fixed", "", [], "always_on"))
+    [written] = node_settings(tmp_path / "node.yaml", {}).per_engine()
+    assert own.engines[0].profile.cost_per_hour == written.engine.cost_per_hour == cost
+
+
 def test_a_replica_set_is_written_once_with_the_planned_size(tmp_path):
     own = planned_from(tmp_path, {"url": "http://a:1", "profile": "l4_qwen3_8b"}, {"url": "dns+http://vllm:8000"} | SCALED)
     assert [engine.is_guessed for engine in own.engines] == [False, True, True, True]

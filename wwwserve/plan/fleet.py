@@ -244,7 +244,8 @@ def from_flags(gpus: list[str], flag: str = "--gpus") -> Fleet:
 def described_engine(description: dict[str, Any], place: str, folder: Path | None) -> Engine:
     """Read what live_bridge/engine/description.py writes. A profile that was learned in `folder` replaces the given one."""
     profile = profile_of(description["profile"], place)
-    engine = Engine(description["hardware"], profile, description["entry"], description["can_stop"])
+    entry = description["entry"] | {"cost_per_hour": profile.cost_per_hour}  # a description leaves out a cost of 1
+    engine = Engine(description["hardware"], profile, entry, description["can_stop"])
     file = folder / Path(description["learned"]).name if folder and description["learned"] else None
     if file is None or not file.is_file():
         return engine
