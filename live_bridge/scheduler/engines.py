@@ -241,14 +241,15 @@ class OwnEngine:
         with self.at_market_cost():
             make_or_buy.record_sale(self.node, self.world.terms[0], bill_micro)
 
-    def price(self, record: Any, now: float) -> tuple[payment.Rates, int, float]:
-        """Return the rates for a peer's request, its cached tokens, and the part of its quote (misses) that they charge for."""
+    def price(self, record: Any, now: float) -> tuple[payment.Rates, payment.Job, float]:
+        """Return the rates for a peer's request, its costs, and the part of its quote (misses) that they charge for."""
         world, terms = self.world, self.world.terms[0]
         with self.at_market_cost():
             features = quotes.features_of(world, SELF, record, now)
             ask, surcharge = quotes.ask_for(world, SELF, record, features)
-            rates = self._rates(record, features.cached_tokens, ask)
-        return rates, int(features.cached_tokens), ask / payment.miss_price(terms) - surcharge
+            job = payment.job_of(terms, self.node, self.load.profile, record, features.cached_tokens)
+            rates = self._rates(job, ask)
+        return rates, job, ask / payment.miss_price(terms) - surcharge
 
     def usual_rates(self, slo_s: float) -> tuple[payment.Rates, int, int]:
         """Return the rates for a request like the recent ones of the least urgent tier, with its prompt and output tokens."""
@@ -258,12 +259,12 @@ class OwnEngine:
         record.forecast_tokens = int(node.shape_output[record.tier]) or _USUAL_TOKENS
         record.deadline_s = node.tier_slo_s[record.tier] or slo_s
         with self.at_market_cost():
-            return self._rates(record, 0.0, 0.0), record.prompt_tokens, record.forecast_tokens
+            job = payment.job_of(self.world.terms[0], node, self.load.profile, record, 0.0)
+            return self._rates(job, 0.0), record.prompt_tokens, record.forecast_tokens
 
-    def _rates(self, record: Any, cached: float, ask: float) -> payment.Rates:
+    def _rates(self, job: payment.Job, ask: float) -> payment.Rates:
         """The cap on an ask limits the bill, but not the rates: a buyer could lower them by overstating its forecast."""
         terms, seller = self.world.terms[0], self.world.quoter[SELF]
-        job = payment.job_of(terms, self.node, self.load.profile, record, cached)
         uncapped = max(ask, payment.price_of(terms, self.node, seller, job, 0.0, 0.0))
         return payment.rates_of(terms, self.node, seller, job, uncapped, 0.0)
 

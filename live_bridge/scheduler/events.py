@@ -10,6 +10,8 @@ from functools import cache
 from operator import attrgetter
 from typing import Any, Literal, NamedTuple
 
+from wwwserve.market.payment import Job
+
 Answer = Literal["accepted", "declined", "timeout", "busy", "refused"]
 """Busy: the peer takes such work as soon as it has a free place. Refused: to ask it again is of no use."""
 Verdict = Literal["A", "B", "abstain", "absent"]
@@ -633,6 +635,7 @@ class Price:
     request: str
     rates: list[float]  # the fields of payment.Rates
     cached_tokens: int
+    job: Job = field(kw_only=True)  # its tokens, and what they cost this node; the log leaves out keyword-only fields
 
 
 @dataclass(slots=True)

@@ -47,8 +47,8 @@ class Hosting:
             cost = quotes.own_cost(engine.world, SELF, self.world.request[r], now)  # as for its own users
         out: list[on.Command] = []
         if cost < quotes.NO_QUOTE and self.config.terms.payment:
-            rates, cached, charged = engine.price(self.world.request[r], now)
-            out.append(on.Price(asked.request, [*rates], cached))
+            rates, job, charged = engine.price(self.world.request[r], now)
+            out.append(on.Price(asked.request, [*rates], int(job.tokens.cached), job=job))
             if not asked.wants_congestion:
                 charged *= quotes.price_weight(engine.node)
             elif asked.has_fixed_price:
@@ -89,8 +89,8 @@ class Hosting:
         record = w.request[r]
         out: list[on.Command] = []
         if offer.needs_price:
-            rates, cached, _ = engine.price(record, now)
-            out.append(on.Price(offer.request, [*rates], cached))
+            rates, job, _ = engine.price(record, now)
+            out.append(on.Price(offer.request, [*rates], int(job.tokens.cached), job=job))
         record.state = RESERVED
         self.income[r] = w.terms[0].judge_fee_micro if offer.is_vote else self.requests.price(r)
         protocol.take_work(w, SELF, r)

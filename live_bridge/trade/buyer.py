@@ -13,7 +13,7 @@ from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, NO_CRED
 from live_bridge.execution.request import RequestInfo
 from live_bridge.ledger.transactions import Settle
 from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow, Wallet
-from live_bridge.trade.asks import MILLION, Ask, is_uncapped, owners_rates
+from live_bridge.trade.asks import MILLION, Ask, is_uncapped, max_uncapped_rates, owners_rates
 from live_bridge.trade.billing import misses_deadline
 from live_bridge.trade.books import Books, OpenEscrow
 from live_bridge.trade.cashier import Cashier
@@ -132,9 +132,14 @@ class Buyer:
             return f"{asked}: more than {left}; raise the budget{', or set a lower max_tokens' if can_shorten else ''}{tomorrow}"
         if limit:
             return f"{asked}: more than trade.max_price, {_describe(limit)}; raise it, unless a seller lowers its ask"
+        miss_price = self._terms.miss_price
+        if is_uncapped(ask.rates, miss_price, has_deadline=False):
+            scope = "a request with a deadline"
+        else:
+            scope = f"any request at more than {_describe(max_uncapped_rates(miss_price))}"
         return (
-            f"{asked}: more than the market's miss_price of {self._terms.miss_price:g} credits; "
-            "set a lower max_tokens, or trade.max_price, which replaces that limit"
+            f"{asked}: more than the market's miss_price of {miss_price:g} credits, the limit for {scope}; "
+            "shorten the prompt, set a lower max_tokens, or set trade.max_price, which replaces that limit"
         )
 
     def warn_once(self, text: str) -> None:

@@ -1,5 +1,6 @@
 """A node as a seller: puts its owner's prices above those of its policy, signs asks, and honours each of them once."""
 
+import math
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
@@ -19,19 +20,25 @@ from live_bridge.trade.asks import (
     PostedPrices,
     Usage,
     is_uncapped,
+    max_uncapped_rates,
     owners_rates,
     per_token,
     read_ask,
 )
 from live_bridge.trade.books import Books
+from live_bridge.trade.bounds import COUNT_FACTOR
 from wwwserve.market import payment
 from wwwserve.market.market_config import MICRO
-from wwwserve.market.payment import Rates
+from wwwserve.market.payment import Job, Rates
 
 ASK_S = 10.0
 """Seconds for which an ask binds its seller, on the slower of the market's clock and the wall clock."""
 _DOMAIN = "wwwserve/1/ask"
 _FREE = Rates(0.0, 0.0, 0.0, 0.0)
+_MIN_COST_SHARE = 0.8
+"""Of a request's cost: the least to which a seller lowers its price in order to stay within a buyer's default limits."""
+_LONG_ANSWER_TOKENS = 1024
+"""A capped price must pay for an answer of this length, even if the forecast is shorter."""
 
 
 class Seller:
@@ -66,24 +73,33 @@ class Seller:
         return floor if all(fixed) else Rates(*map(max, rates, floor)), floor
 
     def ask(self, buyer: str, offer: Offer, coverage: Coverage, contexts: Mapping[str, int], price: Price) -> Ask:
-        """Sign the ask for a request. `miss_price` caps what the policy asks, unless `is_uncapped`, but never the owner's prices.
+        """Sign the ask for a request. `miss_price` may cap what the policy asks, but never the owner's prices.
 
         contexts   tokens by the priced name of each model that may answer; 0 = unknown
         """
-        runner, rates = self._runner, Rates(*price.rates)
+        runner, rates, miss_price = self._runner, Rates(*price.rates), payment.miss_price(self._runner.terms)
         cached = min(price.cached_tokens, offer.prompt_tokens)
         if coverage.is_per_token:
             rates = per_token(rates, Usage(offer.prompt_tokens, cached, min(offer.forecast_tokens, offer.max_tokens)))
-        rates, uncapped = self._with_owners_prices(rates, contexts)
-        if is_uncapped(rates, payment.miss_price(runner.terms), has_deadline=offer.has_deadline):
-            uncapped = rates
+        elif not offer.has_deadline:
+            rates = _lowered_to_limit(rates, price.job, miss_price)
+        rates, owners = self._with_owners_prices(rates, contexts)
+        capped_tokens = _output_covered_by(miss_price, price.job, offer, coverage)
+        is_capped = (
+            not coverage.is_per_token
+            and not is_uncapped(rates, miss_price, has_deadline=offer.has_deadline)
+            and capped_tokens >= _output_to_cover(price.job, offer)
+        )
+        uncapped = owners if is_capped else rates
         prompt = coverage.max_prompt
         prompt_price = uncapped.fixed + uncapped.uncached * prompt
         longest, max_output = offer.max_tokens, 0
         if NO_LIMIT in offer.fields:
             context = max(tokens or runner.view.max_context_tokens() for tokens in contexts.values())
-            if coverage.max_micro and uncapped.output:
-                affordable = (coverage.max_micro / MICRO - prompt_price) / uncapped.output
+            if coverage.max_micro:
+                affordable = (coverage.max_micro / MICRO - prompt_price) / uncapped.output if uncapped.output else math.inf
+                if is_capped and rates != owners:
+                    affordable = min(affordable, capped_tokens)
                 each = max(affordable, offer.max_tokens) / coverage.choices
                 if prompt + each <= context:  # engines refuse a limit that does not fit
                     max_output = int(each)
@@ -130,3 +146,26 @@ class Seller:
             rates, _ = self._with_owners_prices(per_token(rates, Usage(prompt, 0, output)), [self.priced_name(model, listed)])
             by_model.append([float(f"{min(rate * MILLION, MAX_NUMBER):.4g}") for rate in (rates.uncached, rates.output)])
         return PostedPrices(round(self._runner.view.markup(), 2), by_model)
+
+
+def _lowered_to_limit(rates: Rates, job: Job, miss_price: float) -> Rates:
+    """Lower rates to those that a buyer pays without a cap, unless a token would then be sold far below its cost."""
+    limit = max_uncapped_rates(miss_price)
+    if _MIN_COST_SHARE * max(job.token_costs) > limit.output:
+        return rates
+    return Rates(*map(min, rates, limit))
+
+
+def _output_covered_by(price: float, job: Job, offer: Offer, coverage: Coverage) -> float:
+    """Return the output tokens whose cost a price covers besides the prompt's; negative if it does not cover even that."""
+    dense_tokens = min(coverage.dense_bytes / 2, COUNT_FACTOR * offer.prompt_tokens)  # the estimate is too low for such text
+    uncached = max(job.tokens.uncached, dense_tokens - job.tokens.cached)
+    left = price / _MIN_COST_SHARE - uncached * job.token_costs.uncached - job.tokens.cached * job.token_costs.cached
+    return left / job.token_costs.output if job.token_costs.output else math.inf
+
+
+def _output_to_cover(job: Job, offer: Offer) -> float:
+    """Return the output tokens that a capped price must pay for. Few answers are as long as a generous `max_tokens` allows."""
+    if NO_LIMIT in offer.fields:
+        return max(job.tokens.output, _LONG_ANSWER_TOKENS)
+    return min(max(job.tokens.output, _LONG_ANSWER_TOKENS), offer.max_tokens)

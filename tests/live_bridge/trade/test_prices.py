@@ -12,6 +12,7 @@ from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.execution.attempt import INTERRUPTED, SUCCESS
+from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET
 from live_bridge.execution.request import RequestInfo
 from live_bridge.peers.delegation_server import Offer
@@ -31,7 +32,7 @@ from tests.live_bridge.real_nodes import market_file
 from tests.live_bridge.schedulers import PATIENT, UNLIMITED_PROVIDER, URGENT, limits, memory_books, news, runner_of, scheduler
 from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.conf import ConfigError
-from wwwserve.market.payment import Rates
+from wwwserve.market.payment import Job, Rates, Tokens
 
 OPEN = load_terms("open")
 OFFER = Offer("ann.1", PATIENT, 100, 50, 100.0, 200, 400, "m")
@@ -45,8 +46,19 @@ def seller_with(**limits):
     return Seller(TradeSettings(**limits), runner_of(scheduler(terms=OPEN), clock), person(1), memory_books()), clock
 
 
-def ask_of(seller, *, is_per_token=False):
-    return seller.ask("ann", OFFER, Coverage(is_per_token, max_prompt=1000), {"m": 4096}, on.Price(OFFER.id, [*RATES], 0))
+def price_of(offer, rates=RATES):
+    """Return the policy's price at a markup of 2."""
+    job = Job(offer.tier, Tokens(offer.prompt_tokens, 0, offer.forecast_tokens), Tokens(*(rate / 2 for rate in rates[1:])))
+    return on.Price(offer.id, [*rates], 0, job=job)
+
+
+def ask_of(seller, offer=OFFER, rates=RATES, **coverage):
+    coverage = Coverage(max_prompt=max(1000, offer.prompt_tokens))._replace(**coverage)
+    return seller.ask("ann", offer, coverage, {"m": 32_768}, price_of(offer, rates))
+
+
+def buyer_with(**limits):
+    return Buyer(TradeSettings(**limits), OPEN, memory_books(), Mock())
 
 
 def bounds_for(body=b"{}"):
@@ -98,15 +110,72 @@ def test_the_owners_prices_replace_or_raise_those_of_the_policy():
     assert ask_of(seller_with(min_price=prices)[0]).rates == pytest.approx((0.01, 1e-5, 1e-6, 0.02))
 
 
-@pytest.mark.parametrize(("has_deadline", "rate", "price"), [(False, 3e-4, 30.06), (True, 3e-4, 2.0), (False, 0.1, 2.0)])
-def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, price):
-    offer = OFFER._replace(prompt_tokens=100_000, has_deadline=has_deadline)
-    ask = seller_with()[0].ask(
-        "ann", offer, Coverage(max_prompt=100_000), {"m": 4096}, on.Price(offer.id, [0.01, rate, 0.0, 1e-3], 0)
-    )
-    buyer = Buyer(TradeSettings(), OPEN, memory_books(), Mock())
-    assert ask.expected_price(100_000, 50) == price and not buyer.rejection_reason("m", ask, has_deadline=has_deadline)
-    assert buyer.rejection_reason("m", Ask(RATES._replace(fixed=3.0), 3_000_000), has_deadline=has_deadline) == ABOVE_MISS_PRICE
+@pytest.mark.parametrize(
+    ("has_deadline", "prompt_rate", "output_rate", "price", "objection"),
+    [
+        (False, 3e-4, 1e-3, 3.06, ""),
+        (True, 3e-4, 1e-3, 2.0, ""),
+        (True, 6e-4, 1e-3, 6.06, ABOVE_MISS_PRICE),
+        (False, 6e-4, 0.01, 6.26, ""),
+        (False, 6e-4, 0.02, 7.01, ABOVE_MISS_PRICE),
+    ],
+    ids=["no cap", "the cap covers the cost", "it does not", "the highest rate covers the cost", "neither does"],
+)
+def test_a_seller_keeps_to_a_buyers_default_limits_only_if_they_cover_its_cost(
+    has_deadline, prompt_rate, output_rate, price, objection
+):
+    offer = OFFER._replace(prompt_tokens=10_000, has_deadline=has_deadline)
+    ask = ask_of(seller_with()[0], offer, Rates(0.01, prompt_rate, 0.0, output_rate))
+    assert ask.expected_price(10_000, 50) == price
+    assert buyer_with().rejection_reason("m", ask, has_deadline=has_deadline) == objection
+
+
+@pytest.mark.parametrize(
+    ("changes", "output_rate", "is_capped"),
+    [
+        ({"max_tokens": 30_000}, 1e-3, True),
+        ({"max_tokens": 30_000, "forecast_tokens": 6000}, 1e-3, False),
+        ({"max_tokens": 300}, 0.01, True),
+        ({"max_tokens": 1500}, 0.01, False),
+        ({"fields": frozenset([NO_LIMIT])}, 1e-3, True),
+        ({"fields": frozenset([NO_LIMIT])}, 0.01, False),
+    ],
+)
+def test_the_cap_must_cover_the_forecast_and_a_long_answer_but_no_generous_limit(changes, output_rate, is_capped):
+    ask = ask_of(seller_with()[0], OFFER._replace(**changes), RATES._replace(output=output_rate))
+    assert (ask.max_micro == 2_000_000) == is_capped
+
+
+def test_the_cap_must_cover_the_tokens_of_dense_text():
+    offer, rates = OFFER._replace(prompt_tokens=10_000), RATES._replace(uncached=3e-4)
+    assert ask_of(seller_with()[0], offer, rates, dense_bytes=40_000).max_micro > 2_000_000
+
+
+def test_a_capped_answer_without_max_tokens_ends_where_its_cost_is_no_longer_covered():
+    offer, rates = OFFER._replace(fields=frozenset([NO_LIMIT])), Rates(0.0, 0.0, 0.0, 1e-3)
+    ask = ask_of(seller_with()[0], offer, rates, max_micro=2_000_000)
+    assert (ask.max_output, ask.max_micro) == (5000, 2_000_000)
+
+
+def test_a_buyer_with_its_own_price_limit_pays_for_every_token():
+    offer, rates = OFFER._replace(max_tokens=30_000), Rates(0.0, 0.0, 0.0, 1e-3)
+    ask = ask_of(seller_with()[0], offer, rates, is_per_token=True)
+    assert ask.expected_price(100, 30_000) == 30.0
+    assert not buyer_with(max_price=[TokenPrice(0, 1000)]).rejection_reason("m", ask)
+
+
+@pytest.mark.parametrize("has_deadline", [False, True])
+def test_no_buyer_pays_a_fixed_part_above_miss_price(has_deadline):
+    ask = Ask(RATES._replace(fixed=3.0), 3_000_000)
+    assert buyer_with().rejection_reason("m", ask, has_deadline=has_deadline) == ABOVE_MISS_PRICE
+
+
+def test_a_price_states_the_sellers_cost_and_the_event_log_leaves_that_out():
+    node = provider()
+    price = node.handle(on.QuoteRequested("q", PATIENT, 100, 50, 1e4, []), 1.0)[0]
+    markup = node.node.markup * node.node.cost_advantage
+    assert price.rates[1:] == pytest.approx([markup * cost for cost in price.job.token_costs])
+    assert on.to_json(price) == ["Price", "q", price.rates, 0]
 
 
 @pytest.mark.parametrize(("forecast", "price"), [(100, 0.021), (1000, 0.111), (100_000, 2.0)])
@@ -117,9 +186,7 @@ def test_a_buyer_compares_asks_for_the_whole_forecast_even_beyond_max_tokens(for
 
 def test_a_fixed_part_spread_over_tokens_does_not_grow_beyond_max_tokens():
     offer = OFFER._replace(forecast_tokens=1000, max_tokens=10)
-    ask = seller_with()[0].ask(
-        "ann", offer, Coverage(is_per_token=True, max_prompt=1000), {"m": 4096}, on.Price(offer.id, [*RATES], 0)
-    )
+    ask = ask_of(seller_with()[0], offer, is_per_token=True)
     buyer = Buyer(TradeSettings(max_price=[TokenPrice(prompt=1e3, output=1e3)]), OPEN, memory_books(), Mock())
     request = FACTS._replace(forecast=1000, most=10)
     assert buyer.expected_price(ask, request) == ask.max_micro / 1e6
@@ -220,7 +287,7 @@ def test_absurd_values_give_finite_bounds(value):
 
 def test_a_long_answer_without_a_deadline_earns_the_policys_rates():
     offer = OFFER._replace(max_tokens=100_000, has_deadline=False)
-    ask = seller_with()[0].ask("ann", offer, Coverage(max_prompt=1000), {"m": 0}, on.Price(offer.id, [*RATES], 0))
+    ask = ask_of(seller_with()[0], offer)
     assert ask.expected_price(100, 100_000) == 10.011
 
 
