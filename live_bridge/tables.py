@@ -2,12 +2,18 @@
 
 import csv
 import io
+import math
 import sys
 from collections.abc import Sequence
 
 
 def printable(text: str) -> str:
     return "".join(filter(str.isprintable, text))
+
+
+def attainment_text(share: float) -> str:
+    """Round down, so that no miss disappears in 100.0% or in a target."""
+    return f"{math.floor(1000.0 * share + 1e-9) / 10.0:.1f}%"
 
 
 def csv_text(text: str) -> str:

@@ -89,6 +89,11 @@ class EngineController:
         return "down" if self.provider.load.is_down else "starting" if node.power == power.STARTING else "serving"
 
     @property
+    def is_running(self) -> bool:
+        """Whether it is known to hold its GPU. A paused engine that the node cannot stop still does."""
+        return self.observed in (STARTING, STOPPING) or (self.observed is not STOPPED and self.monitor.alive)
+
+    @property
     def _is_dry_run(self) -> bool:
         return self._runner.view.is_dry_run()
 
@@ -312,7 +317,11 @@ class EngineController:
             )
             may_sleep = not has_failed and not self._needs_restart
             self._act(partial(self.driver.stop, has_served=former in (SERVING, SILENT, UNKNOWN), may_sleep=may_sleep))
-        elif state is SERVING and former is not SILENT:
+        elif state is SILENT:
+            self._tell(f"engine {self.settings.label} is down: {self.monitor.error or 'it does not answer'}", logging.INFO)
+        elif state is SERVING and former is SILENT:
+            self._tell(f"engine {self.settings.label} answers again", logging.INFO)
+        elif state is SERVING:
             self._serve(former, took_s)
         elif former is STOPPING:
             self._end_stop()

@@ -1,6 +1,7 @@
 """The wanted and the observed state of an engine, and the transitions that move the second towards the first."""
 
 from enum import Enum, auto
+from typing import Any
 
 
 class Wanted(Enum):
@@ -50,3 +51,9 @@ TRANSITIONS = {
 def next_state(observed: Observed, wanted: Wanted, finding: Finding) -> Observed:
     running, stopped = TRANSITIONS[observed]
     return (running if wanted is Wanted.RUNNING else stopped)[finding.value]
+
+
+def describe_state(engine: dict[str, Any]) -> str:
+    """Take one of `engines` in /status."""
+    state: str = engine["state"]
+    return f"{state}, still runs" if state in ("paused", "released") and engine.get("is_running") else state

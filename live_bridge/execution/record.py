@@ -82,6 +82,7 @@ class RequestRecord:
     is_answered_by_duplicate: bool = False
     outcome: str = "in_flight"
     latency_s: float | None = None
+    is_slow: bool = False  # it has missed its TTFT or TPOT objective
     is_handed_over: bool = False  # the default provider had set the levels of its own engine
 
     @property

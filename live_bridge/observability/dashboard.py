@@ -21,8 +21,8 @@ EVENTS_PATH = "/dashboard/events"
 MAX_VIEWERS = 64
 HELD = 2
 """Maximum number of queued snapshots per browser."""
-SILENCE_S = 15.0
-"""Wall-clock seconds between keep-alive comments, which detect disconnected browsers and keep proxies from closing the stream."""
+SILENCE_S = 4.0
+"""Wall-clock seconds between keep-alive comments, by which both sides detect a dead connection; less than the page's DEAD_MS."""
 HERE = b": here\n\n"
 BYE = b"event: bye\ndata: {}\n\n"
 EVENT_HEADERS: Headers = [
@@ -86,7 +86,7 @@ class DashboardStream:
 
     def set_labels(self, *, has_quotes: bool, may_release: bool = False, markups: Sequence[float] = PRICE_LEVELS) -> None:
         labels = label_tables(has_quotes=has_quotes, may_release=may_release, markups=markups)
-        self._words = b"retry: 2000\nevent: words\ndata: %b\n\n" % orjson.dumps(labels)
+        self._words = b"event: words\ndata: %b\n\n" % orjson.dumps(labels)
 
     def publish(self, snapshot: dict[str, Any]) -> None:
         """Send a snapshot to all browsers, and keep it for new ones. Never waits.

@@ -45,7 +45,9 @@ class RequestLog:
         job = outcome.job
         if job and not outcome.unscheduled:
             self.end(job, outcome.result, outcome.latency_s)
-            return self._ended[-1]
+            record = self._ended[-1]
+            record.is_slow = outcome.is_slow
+            return record
         record = self.add_unscheduled(outcome.request, outcome.unscheduled, outcome.result, outcome.latency_s)
         record.id = outcome.response.request_id or record.id
         if job:
@@ -99,6 +101,7 @@ class RequestLog:
         forecast_s = record.own_latency_s
         if isinstance(record.executor, str):
             forecast_s = last.peers.get(record.executor, Candidate()).forecast_latency_s
+        slo_s = None if record.tier is None else self._runner.config.slo_s[record.tier]
         return {
             "id": record.id,
             "client_id": record.client_id.decode(errors="replace") or None,
@@ -107,6 +110,8 @@ class RequestLog:
             "tier": None if record.tier is None else TIER_NAMES[record.tier],
             "arrived_s": record.arrived_s,
             "outcome": record.outcome,
+            "slo_s": slo_s,
+            "is_late": record.is_slow or bool(slo_s and (record.latency_s or 0.0) > slo_s),
             **self._place(record.executor),
             "forecast_prompt_tokens": record.forecast_prompt_tokens or None,
             "forecast_output_tokens": record.forecast_output_tokens or None,
@@ -135,7 +140,13 @@ class RequestLog:
                 sentences.append(f"The formula replaced the learned quote, which was missing at {lacking}.")
         candidates = dict(decision.peers)
         if decision.own_total is not None:
-            own = Candidate(total=decision.own_total, forecast_latency_s=own_latency_s, weighted_price=decision.own_weighted_price)
+            own = Candidate(
+                quote=decision.own_total - decision.own_weighted_price,
+                price=0.0,
+                total=decision.own_total,
+                forecast_latency_s=own_latency_s,
+                weighted_price=decision.own_weighted_price,
+            )
             candidates = {self._runner.me: own} | candidates
         if loser := _lost_by_price(candidates):
             name = "this node" if loser == self._runner.me else self._name_of(loser)
@@ -144,9 +155,18 @@ class RequestLog:
             "decided_s": decision.at_s,
             **_verdict(decision.reason, decision.quote),
             "explanation": " ".join(filter(None, sentences)),
-            "candidates": [{"node": node, "name": self._name_of(node), **asdict(one)} for node, one in candidates.items()],
+            "candidates": [self._candidate(node, one) for node, one in candidates.items()],
             "price_decided": loser is not None,
         }
+
+    def _candidate(self, node: str, candidate: Candidate) -> dict[str, Any]:
+        """Add the two terms with which `quote` and `weighted_price` sum to `total`."""
+        congestion = candidate.congestion / self._runner.view.miss_price() if candidate.congestion else None
+        penalty = None
+        if candidate.total is not None and candidate.quote is not None:
+            penalty = round(candidate.total - candidate.quote - (candidate.weighted_price or 0.0) - (congestion or 0.0), 9)
+        terms = {"weighted_congestion": congestion, "penalty": penalty}
+        return {"node": node, "name": self._name_of(node), **asdict(candidate), **terms}
 
 
 def _lost_by_price(candidates: Mapping[str, Candidate]) -> str | None:

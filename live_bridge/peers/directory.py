@@ -203,6 +203,7 @@ class PeerDirectory:
         self._rows: dict[str, _Held] = {}
         self._past: dict[str, int] = {}  # versions of removed records, so that they do not return as new
         self._past_addresses: dict[str, str] = {}  # of these: a partition ends when one of them answers
+        self._past_names: dict[str, str] = {}
         self._outsiders: dict[str, None] = {}  # ids in the directory that had no account when they were added
         self._newcomers = float(bounds.most)
         self._refilled_s = -math.inf
@@ -237,6 +238,11 @@ class PeerDirectory:
         """Return the last known address of a peer, even of one that has been silent for long."""
         row = self.get(peer)
         return self._past_addresses.get(peer, self._introduced.get(peer)) if row is None else row.address
+
+    def name_of(self, peer: str) -> str:
+        """Return the last known name of a peer, or else the beginning of its id."""
+        row = self.get(peer)
+        return self._past_names.get(peer, peer[:8]) if row is None else row.name
 
     def models_of(self, peer: str) -> Collection[str]:
         row = self.get(peer)
@@ -320,10 +326,12 @@ class PeerDirectory:
         self._past.pop(peer, None)
         self._past[peer] = held.row.version
         self._past_addresses[peer] = held.row.address
+        self._past_names[peer] = held.row.name
         while len(self._past) > PAST * self._bounds.most:
             oldest = next(iter(self._past))
             del self._past[oldest]
             self._past_addresses.pop(oldest, None)
+            del self._past_names[oldest]
 
     def _take(self, entry: Any, now_s: float, news: GossipUpdate) -> str:
         """Merge one entry; return the reason if it is dropped."""

@@ -53,6 +53,10 @@ class SchedulerView:
         engines = self._scheduler.engines
         return next((one for one in engines if model in one.models), engines[0]).usual_rates(max(self._scheduler.config.slo_s))
 
+    def miss_price(self) -> float:
+        """Return the credits that count as much as one missed deadline."""
+        return float(payment.miss_price(self._scheduler.world.terms[0]))
+
     def markup(self) -> float:
         return float(self._scheduler.node.markup)
 

@@ -277,7 +277,7 @@ class Doctor:
         if settings.engine.release == "sleep" and await sleep_frees_nothing(self._client, root):
             raise UserError(f"release is sleep, but {root} would free no GPU memory; {SLEEP_ADVICE}")
         if report.get("state") == "paused":
-            return "is paused; `live_bridge resume` ends that"
+            return f"is paused{', but still runs' if report.get('is_running') else ''}; `live_bridge resume` ends the pause"
         if report.get("state", "serving") not in ("serving", "down"):
             return f"is {report['state']}"
         if settings.engine.can_restart and self._status is None:

@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import math
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import asdict
@@ -22,6 +23,7 @@ from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
+from live_bridge.tables import attainment_text
 from live_bridge.tools.cluster import cluster_config as staging
 from live_bridge.tools.cluster import real_engines
 from live_bridge.tools.cluster.cluster_config import ClusterConfig
@@ -47,7 +49,7 @@ from wwwserve.market.action import TIER_NAMES
 
 LOOK_S = 2.0
 """Wall-clock time between two tables."""
-GPU_STYLES = {"serving": "green", "released": "dim", "down": "bold red"}
+GPU_STYLES = {"serving": "green", "released": "dim", "paused": "dim", "down": "bold red"}
 MOST_LATE_S = 0.5
 """Market s that nodes may take to show their status, before this host is too slow for them."""
 
@@ -224,7 +226,7 @@ def _line(show: MarketRun, states: Sequence[NodeState | None]) -> str:
     done = [one for one in outcomes if one.status == FINISHED]
     failed = sum(one.status == FAILED for one in outcomes)
     mean = f", mean latency {np.mean([one.latency_s for one in done]):.1f} s" if done else ""
-    attained = f", {_attained(show):.1%} within SLO" if done or failed else ""
+    attained = f", {attainment_text(_attained(show))} within SLO" if done or failed else ""
     return f"{len(outcomes)} asked, {len(done)} answered, {failed} failed{attained}{mean}{_gpus(show, states)}"
 
 
@@ -233,9 +235,11 @@ def _gpus(show: MarketRun, states: Sequence[NodeState | None]) -> str:
     always_on = sum(state.always_on_dollars - first.always_on_dollars for first, state in pairs)
     if not show.episode.is_elastic or not always_on:
         return ""
-    released = sum(state.engine_state == "released" for _, state in pairs)
+    engines = Counter(engine for state in states for engine in (state.engine_states if state else ["unknown"]))
+    released = f"{engines['released'] + engines['paused']} of {engines.total()} GPUs released"
+    others = "".join(f", {engines[state]} {state}" for state in ("down", "unknown") if engines[state])
     share = sum(state.dollars - first.dollars for first, state in pairs) / always_on
-    return f"; {released} of {len(states)} GPUs released, cost {share:.0%} of always on"
+    return f"; {released}{others}, cost {share:.0%} of always on"
 
 
 def _earnings(episode: Episode, first: NodeState, state: NodeState) -> list[str]:
@@ -244,7 +248,8 @@ def _earnings(episode: Episode, first: NodeState, state: NodeState) -> list[str]
     earned = sum(state.balances.values()) - episode.initial_wealth
     missed = totals["missed"] + totals["failed"]
     reward = episode.reward.reward(attained=totals["attained"], missed=missed, earned=earned, dollars=dollars)
-    return [f"[{GPU_STYLES.get(state.engine_state, 'yellow')}]{state.engine_state}[/]", f"{dollars:.2f}", f"{reward:.0f}"]
+    gpus = " ".join(f"[{GPU_STYLES.get(engine, 'yellow')}]{engine}[/]" for engine in dict.fromkeys(state.engine_states))
+    return [gpus, f"{dollars:.2f}", f"{reward:.0f}"]
 
 
 def _shaped_rewards(show: MarketRun, states: Sequence[NodeState | None]) -> list[str]:
@@ -299,7 +304,7 @@ def _nodes(show: MarketRun, states: Sequence[NodeState | None], cluster: LocalCl
             continue
         due = sum(state.totals[name] for name in ("attained", "missed", "failed"))
         row = [str(state.totals["in_flight"]), str(state.totals["queued"])]
-        row += [f"{state.totals['attained'] / due:.1%}" if due else "-", str(state.totals["executed_for_others"])]
+        row += [attainment_text(state.totals["attained"] / due) if due else "-", str(state.totals["executed_for_others"])]
         if is_elastic:
             row += _earnings(show.episode, show.first[i], state)
         else:
@@ -338,4 +343,4 @@ def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]],
     times = [f"{np.mean(latencies):.1f}", f"{np.percentile(latencies, 95):.1f}"]
     times.append(f"{np.mean([one.ttft_s for _, one in done]):.2f}" if streams else "-")
     delegated = sum(bool(one.executor) and show.ids.get(one.executor) != ask.provider for ask, one in mine) / len(mine)
-    return [*counts, f"{within:.1%}", *times, f"{delegated:.1%}"]
+    return [*counts, attainment_text(within), *times, f"{delegated:.1%}"]

@@ -21,6 +21,7 @@ import orjson
 import yaml
 from numpy.typing import NDArray
 
+from live_bridge.engine.states import describe_state
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
@@ -306,6 +307,7 @@ class NodeState(NamedTuple):
     starts: int = 0  # of all engines
     dollars: float = 0.0  # spent on engines since the start of the node
     always_on_dollars: float = 0.0
+    engine_states: tuple[str, ...] = ("serving",)  # of all engines, as the operator reads them
 
     def levels(self, before: Mapping[str, int], prices: int = 0) -> NDArray[np.int64]:
         """Return decisions by head and level since `before`, without those by the paper's rules."""
@@ -357,6 +359,7 @@ def _state(content: dict[str, Any]) -> NodeState:
         starts=sum(one["starts"] for one in content["engines"]),
         dollars=cost["spent"],
         always_on_dollars=cost["always_on"],
+        engine_states=tuple(map(describe_state, content["engines"])),
     )
 
 

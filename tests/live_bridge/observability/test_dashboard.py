@@ -94,7 +94,6 @@ async def test_a_stream_begins_with_the_words_and_the_latest_snapshot():
             shown.publish(snapshot_of(k))
         browser = await Browser.watch(port)
         assert browser.words[b"event"] == b"words"
-        assert browser.words[b"retry"] == b"2000"
         assert set(orjson.loads(browser.words[b"data"])) == {"accept", "forward", "commit", "price", "entries"}
         assert orjson.loads((await browser.event())[b"data"])["now_s"] == 2.0
         assert b"content-type: text/event-stream" in browser.head
@@ -204,6 +203,18 @@ async def test_closing_gives_what_is_held_says_farewell_and_ends_the_stream():
         assert (await reader.readline()).startswith(b"HTTP/1.1 503")
         writer.transport.abort()
         browser.leave()
+
+
+async def test_a_disconnect_ends_streams_without_farewell_and_admits_new_ones():
+    async with served() as (shown, port, _):
+        browser = await Browser.watch(port)
+        shown.disconnect()
+        shown.publish(SNAPSHOT)
+        assert await browser.event() is None
+        again = await Browser.watch(port)
+        assert (await again.event())[b"id"] == b"1"
+        for one in (browser, again):
+            one.leave()
 
 
 async def test_a_draining_server_is_not_held_up_by_browsers_once_the_feed_is_closed():

@@ -1,20 +1,29 @@
 """The live page in headless Chromium, over real sockets: what it shows, what it does without news, and who can read it."""
 
 import asyncio
+import hashlib
 import io
 import json
-from contextlib import AsyncExitStack, closing
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 
 import pytest
 from PIL import Image
 
+from live_bridge.control import command
 from live_bridge.http.server import HttpServer
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.labels import explain_observation, label_tables
 from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
-from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, WIDTH, chromium, take, until
+from tests.live_bridge.real_nodes import Engine, running_nodes, stream
+from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, ROOT, WIDTH, chromium, take, until
+from tests.live_bridge.vllm.coding_agents import LOOPBACK_ONLY
 from wwwserve.market.observation import OBSERVATION_SIZE
 
 pytestmark = [
@@ -23,6 +32,7 @@ pytestmark = [
     pytest.mark.xdist_group("browser"),  # one browser, and one processor, for all of them
 ]
 READY = "document.querySelector('.node.me .name, .alone .tile') && words !== null"
+ENGINE = {"name": "gpu", "state": "serving", "is_running": True, "models": ["m"], "kv_usage": 0.0, "gpu": None}
 SLOW_CLOCK = "{ const real = performance.now.bind(performance); performance.now = () => real() / 100; }"
 """The page turns grey after 4 s without news. On a busy machine a test takes longer than that."""
 
@@ -126,22 +136,45 @@ def test_history_of_decisions_has_a_row_for_each_head(browser, price):
 
 
 def test_tiles_say_what_the_snapshot_says(browser):
+    since = "since its start 1 min ago"
+    engines = [ENGINE | {"gpu": 0}, ENGINE | {"gpu": 0, "is_running": False}, ENGINE | {"is_running": False}]
+
     async def scene(page, feed, address):
         tiles = await page.evaluate(
             "[...document.querySelectorAll('.tile')].map((one) => [...one.children].map((x) => x.textContent).filter(Boolean))"
         )
         assert tiles == [
-            ["SLO attainment", "75%", "30 of 40 in time, 2 failed"],
-            ["Latency, median and p95", "3.2 s / 48 s", "mean 9.5 s, last 5 min"],
-            ["In flight", "5", "of 40 in all"],
-            ["Queued", "2", "for an engine"],
-            ["Delegated", "25%", "7 for others"],
-            ["Credit", "80", "free to spend"],
-            ["Stake", "20", "20% of its wealth"],
+            ["Nodes running", "2", "with this one", "the market, now"],
+            ["GPUs running", "2 or more", "1 of 2 here, at 1 of 1 peers", "the market, now"],
+            ["Requests in time", "75%", "30 of 40, 2 failed", f"this node\u2019s users, {since}"],
+            ["Net earnings", "-0.04 credits", "its wealth is now 80 in credit and 20 in stake", f"this node, {since}"],
+            ["Latency, median / p95", "3.2 s / 48 s", "mean 9.5 s", "this node\u2019s users, last 5 min"],
+            ["In flight", "5", "2 queued", "this node, now"],
+            ["Delegated", "25%", "7 served for peers", f"this node, {since}"],
         ]
         assert await page.evaluate("document.title") == "ann · 75% · wwwserve"
         assert await page.locator(".pill").all_text_contents() == ["policy ppo_x", "up 1 min"]
         assert await page.evaluate("document.querySelector('#news').dataset.state") == "live"
+
+    look(browser, scene, small(me=small()["me"] | {"engines": engines, "cost": {}, "wealth_gain": -0.04}))
+
+
+def test_attainment_reads_as_met_only_if_it_is(browser):
+    cases = [
+        (209 / 210, 0.999, "99.5% / target 99.9% missed"),
+        (0.9865, 0.99, "98.6% / target 99% missed"),
+        (0.99999, 1.0, "99.9% / target 100% missed"),
+        (0.99662, 0.9966, "99.66% / target 99.66%"),
+        (0.57, 0.57, "57% / target 57%"),
+        (199 / 200, None, "99.5%"),
+    ]
+
+    async def scene(page, feed, address):
+        for attainment, target, text in cases:
+            snapshot = small(attainment=attainment, me=small()["me"] | {"target": target and {"attainment": target}})
+            await page.evaluate("(snapshot) => receive(undefined, snapshot)", snapshot)
+            assert await page.text_content(".tile:has(.meter) .value") == text
+        assert await page.evaluate("[0, 0.001, 0.995, 1].map(share)") == ["0%", "<1%", ">99%", "100%"]
 
     look(browser, scene, small())
 
@@ -152,7 +185,7 @@ def test_a_provider_sees_its_cost_its_reward_and_released_gpus(browser):
     snapshot["nodes"][1] |= {"released": True, "usage": 0.0}
 
     async def scene(page, feed, address):
-        assert (await page.locator(".tile .value").all_text_contents())[-2:] == ["0.30", "123"]
+        assert "Reward123after 0.3 for GPUs" in await page.text_content("#tiles")
         assert await page.locator(".node.released .note").all_text_contents() == ["GPU released"]
 
     look(browser, scene, snapshot)
@@ -223,22 +256,13 @@ def test_long_latencies_and_large_sums_fit_their_tiles(browser):
     )
 
     async def scene(page, feed, address):
-        assert (await page.locator(".tile .value").all_text_contents())[1] == "182 s / 993 s"
+        assert (await page.locator(".tile .value").all_text_contents())[4] == "182 s / 993 s"
         for width, height in ((1300, 800), (1280, 800), (390, 844)):
             await page.set_viewport_size({"width": width, "height": height})
             wide = "[...document.querySelectorAll('.tile .value')].filter((one) => one.scrollWidth > one.clientWidth)"
             assert await page.evaluate(f"{wide}.map((one) => one.textContent)") == []
 
     look(browser, scene, long)
-
-
-def test_the_share_of_stake_counts_money_that_is_unbonding_or_held(browser):
-    async def scene(page, feed, address):
-        assert (await page.locator(".tile .sub").all_text_contents())[
-            -1
-        ] == "10% of its wealth"  # 20 of 200, though credit and stake are 100
-
-    look(browser, scene, small(series={**small()["series"], "wealth": [150.0, 180.0, 200.0]}))
 
 
 LAUNCHED_IN_2_S = """(() => {
@@ -423,7 +447,7 @@ def test_the_table_says_what_the_picture_says(browser):
             "[...document.querySelectorAll('#nodes tbody tr')].map((row) => [...row.cells].map((cell) => cell.textContent))"
         ) == [
             ["ann this node", "alive", "25%", "3", "\u2013", "2.5 s", "yes", "80", "20", "1\u20132", "own"],
-            ["ben", "gone", "25%", "3", "\u2013", "\u2013", "no", "50", "40", "0\u20130", "12 s"],
+            ["ben", "gone", "\u2013", "3", "\u2013", "\u2013", "no", "50", "40", "0\u20130", "12 s"],
         ]
         assert await page.text_content(".node.gone .note") == "gone"
         assert await page.text_content("#market-sum") == "1 node alive, 1 silent or gone · 12 delegations in the last minute"
@@ -474,14 +498,14 @@ def test_a_lone_node_shows_its_day_its_savings_and_reasons_in_place_of_the_marke
     running = engine | {"name": "b", "state": "serving", "why_running": "capacity.min_running"}
     lone["me"] |= {"engines": [engine, running], "cost": {"spent": 3.0, "always_on": 12.0, "dry_run": False}}
     lone["me"] |= {"tiers": {"flex": {"slo_s": 30.0, "attained": 30, "due": 40}}, "target": {"attainment": 0.99, "note": None}}
-    lone["me"] |= {"day": {"t": [50.0, 100.0], "demand": [40.0, 8.0], "engines": [1.0, 0.2]}}
+    lone["me"] |= {"day": {"t": [50.0, 100.0], "demand": [40.0, 8.0], "engines": [1.0, 0.2]}, "trade": {"gpu_cost": 3.0}}
 
     async def scene(page, feed, address):
         body = await page.evaluate("document.body.innerText")
         for content in ("75% / target 99%", "flex within 30 s", "75% of always on", "8 to 40", "30 s ago: <b>idle</b> for 5 s"):
             assert content in body
         assert "Why b runs: capacity.min_running." in body and "Why a" not in body
-        assert not any(word in body for word in ("market", "Credit", "Stake", "duel", "Wealth"))
+        assert not any(word in body for word in ("market", "Credit", "Stake", "duel", "Wealth", "Price", "Margin", "sold"))
 
     look(browser, scene, lone)
 
@@ -546,6 +570,7 @@ def test_the_page_reconnects_by_itself_when_the_node_is_back(browser):
         again.publish(small(attainment=0.5))
         with closing(HttpServer(again.handle)) as server:
             await server.listen("127.0.0.1", port)
+            await page.evaluate("again_ms = performance.now()")  # the slow clock would take a minute
             await until(page, "document.querySelector('#news').dataset.state === 'live' && document.title.includes('50%')")
             assert not await page.evaluate("document.body.classList.contains('old')")
 
@@ -782,7 +807,7 @@ def test_a_seller_sees_its_price_and_margin_and_no_duels_where_there_are_none(br
 
     async def scene(page, feed, address):
         assert [await page.inner_text(f'[data-curve="{curve}"] b') for curve in ("price", "margin")] == ["250", "-3"]
-        assert await page.inner_text("#tiles > :last-child .value") == "12"
+        assert "Net earnings12 credits" in await page.text_content("#tiles")
         assert "duel" not in (await page.inner_text("main")).lower()
 
     look(browser, scene, snapshot)
@@ -815,3 +840,171 @@ def test_a_request_is_explained_as_text_and_stays_while_others_end(browser):
         assert await page.locator("#recent img").count() == 0
 
     look(browser, scene, small() | {"requests": [request]})
+
+
+REQUEST = {"id": "r1", "outcome": "success", "executor": "b" * 40, "executor_name": "ben", "explanation": "It went to a peer."}
+REQUEST |= {"candidates": [], "engines": [], "earlier": [], "failures": []}
+
+
+def test_a_late_request_is_marked_and_closing_it_lets_the_list_go_on(browser):
+    async def scene(page, feed, _):
+        assert await page.inner_text("#requests td:last-child") == "late"
+        closers = (lambda: page.keyboard.press("Escape"), lambda: page.click("#why button"), lambda: page.click("#requests button"))
+        for number, close in enumerate(closers):
+            await page.click("#requests button")
+            assert "140 s against an objective of 35 s" in await page.inner_text("#why")
+            await close()
+            assert await page.is_hidden("#why")
+            feed.publish(small(requests=[late | {"id": f"next{number}"}]))
+            await until(page, f"$('requests').textContent.includes('next{number}')")
+
+    late = REQUEST | {"is_late": True, "latency_s": 140.0, "slo_s": 35.0}
+    look(browser, scene, small(requests=[late]))
+
+
+def test_the_list_returns_after_a_search_that_the_node_did_not_answer(browser):
+    async def scene(page, feed, _):
+        await page.route("**/requests?*", lambda route: route.abort())
+        await page.fill("#find", "r0")
+        await page.keyboard.press("Enter")
+        await until(page, "$('recent-note').textContent === 'the node does not answer'")
+        feed.publish(small(requests=[REQUEST]))
+        await until(page, "$('requests').textContent.includes('r1') && !$('recent-note').textContent.includes('answer')")
+
+    look(browser, scene, small(), expected_error="net::ERR_")
+
+
+def test_a_connection_that_a_proxy_has_cut_silently_is_replaced(browser):
+    async def scene(page, feed, _):
+        feed._viewers.clear()  # the browser's side stays open, and gets no more news
+        feed.publish(small(attainment=0.5))
+        await page.evaluate("read_ms -= DEAD_MS + 1; look()")
+        await until(page, "$('news').dataset.state === 'lost'")
+        await page.evaluate("again_ms = performance.now()")
+        await until(page, "$('news').dataset.state === 'live' && document.title.includes('50%')")
+
+    look(browser, scene, small())
+
+
+CUT_OFF = """[...document.querySelectorAll(".tile *, .pill, h2, .seen dt, #models, .changes p, #events span")].filter((one) => {
+  const is_clipped = getComputedStyle(one).overflowX === "hidden" && one.scrollWidth > one.clientWidth;
+  return is_clipped || one.getBoundingClientRect().right > innerWidth;
+}).map((one) => one.textContent)"""
+
+
+def test_long_names_and_reasons_are_whole_on_a_desktop_and_on_a_phone(browser):
+    model, change = "m" * 50, {"at_s": 1.0, "reason": "the forecast demand needs it " * 8}
+    snapshot = lived(6).snapshot() | {"models": [{"model": model, "requests": 3, "failed": 0, "tokens_s": 1.0}]}
+    engine = ENGINE | {"models": [model], "last_start": change, "last_stop": change}
+    snapshot["me"] |= {"engines": [engine], "cost": {}, "policy": "p" * 70}
+
+    async def scene(page, feed, _):
+        await page.click(".link")
+        for width in (1280, 390):
+            await page.set_viewport_size({"width": width, "height": 844})
+            assert await page.evaluate(CUT_OFF) == []
+            assert await page.evaluate("document.documentElement.scrollWidth") <= width
+        assert await page.evaluate("document.querySelectorAll('.tile')[3].getBoundingClientRect().bottom") <= 844
+
+    look(browser, scene, snapshot)
+
+
+# -- with real nodes
+
+
+@asynccontextmanager
+async def page_at(program, url):
+    errors = []
+    async with await program.new_page(reduced_motion="reduce") as page:
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        await page.goto(url, timeout=1000 * PATIENCE_S)
+        yield page
+    assert errors == []
+
+
+async def enter_key(page, key):
+    await page.fill("#key", key, timeout=1000 * PATIENCE_S)
+    await page.keyboard.press("Enter")
+
+
+@pytest.mark.long
+def test_the_key_is_asked_for_once_stays_out_of_urls_and_is_asked_for_again_after_its_revocation(browser, tmp_path):
+    runner, program = browser
+    keys = tmp_path / "keys"
+    line = f"{hashlib.sha256(b'sesame').hexdigest()} ann 0"
+    keys.write_text(f"{line}\n")
+    hold, urls = asyncio.Event(), []
+
+    async def scene():
+        async with (
+            Engine(stream(hold=hold, after=1)) as engine,
+            running_nodes(tmp_path, [engine], api={"keys_file": str(keys)}) as nodes,
+            page_at(program, nodes.urls[0]) as page,
+        ):
+            page.on("request", lambda request: urls.append(request.url))
+            await enter_key(page, "wrong")
+            await until(page, "$('refusal').textContent.includes('unknown API key')")
+            await enter_key(page, "sesame")
+            await until(page, "now && $('login').hidden")
+            await page.reload()
+            await until(page, "now && $('login').hidden")
+
+            headers = [(b"authorization", b"Bearer sesame"), (b"x-request-id", b"mine")]
+            asking = asyncio.create_task(nodes.ask(headers=headers, stream=True))
+            await engine.until(lambda: engine.executions == 1)
+            await page.fill("#find", "mine")
+            await page.keyboard.press("Enter")
+            await until(page, "$('requests').textContent.includes('in flight')")
+            hold.set()
+            await asking
+            await until(page, "$('requests').textContent.includes('success')")
+
+            keys.write_text(f"{line} revoked\n")
+            os.kill(nodes.cluster.pids()["n0"], signal.SIGHUP)
+            await until(page, "$('refusal').textContent.includes('revoked')")
+            assert await page.is_visible("#key") and await page.is_hidden("main")
+            assert not [url for url in [*urls, page.url] if "sesame" in url]
+
+    runner.run(scene())
+
+
+@pytest.mark.long
+def test_a_paused_engine_is_off_at_its_node_and_at_a_peer_unless_it_still_runs(browser, tmp_path):
+    runner, program = browser
+
+    async def until_shown(page, *texts):
+        for text in texts:
+            await until(page, f"document.querySelector('main').textContent.includes({text!r})")
+
+    async def scene():
+        async with (
+            Engine() as mine,
+            Engine() as theirs,
+            running_nodes(tmp_path, [mine, theirs]) as nodes,
+            page_at(program, nodes.urls[0]) as own,
+            page_at(program, nodes.urls[1]) as peer,
+        ):
+            await until_shown(peer, "at 1 of 1 peers")
+            assert "still runs" in await command(nodes.data_dirs[0], "pause", None)
+            await until_shown(own, "n0 this nodepaused, still runs0%", "1 of 1 here, 1 paused but still on")
+            mine.end()
+            await until_shown(own, "n0 this nodeoff: paused0%", "0 of 1 here")
+            await until_shown(peer, "n0off: not serving0%", "at 0 of 1 peers")
+            for page in (own, peer):
+                assert await page.text_content(".node.released .percent") == "off"
+            assert await own.evaluate("Math.max(...now.series.usage)") == 0
+            theirs.end()
+            await until_shown(peer, "n1 this nodeoff: down0%")
+            await until(peer, "/engine .* is down/.test($('events').textContent)")
+
+    runner.run(scene())
+
+
+@pytest.mark.long
+@pytest.mark.linux
+def test_an_invite_only_node_opens_from_another_network_namespace(tmp_path):
+    if not shutil.which("unshare") or subprocess.run([*LOOPBACK_ONLY, "true"], check=False).returncode:
+        pytest.skip("needs `unshare`, `ip` and user namespaces")
+    program = [sys.executable, "-m", "tests.live_bridge.observability.remote_browser", str(tmp_path)]
+    result = subprocess.run([*LOOPBACK_ONLY, *program], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert result.stdout.splitlines() == ["without a key: locked", "with its key: live, far"], result.stderr

@@ -130,6 +130,22 @@ def test_a_record_says_whether_a_price_decided_and_how_much_was_overcharged(asks
     assert [one["node"] for one in node.says("candidates")[0] if one["overcharge"]] == [max(asks, key=asks.get)]
 
 
+def test_the_terms_of_every_total_are_reported():
+    node = Node(policy=ALWAYS).arrive().quotes({"ann": 0.1, "ben": 0.2}, [0.02] * len(PEERS))
+    quoted = [one for one in node.says("candidates")[0] if one["total"] is not None]
+    assert len(quoted) == 3 and (quoted[0]["node"], quoted[0]["price"], quoted[0]["penalty"]) == ("me", 0.0, 0.0)
+    for one in quoted:
+        terms = one["quote"], one["weighted_price"], one["weighted_congestion"] or 0.0, one["penalty"]
+        assert sum(terms) == pytest.approx(one["total"]) and one["penalty"] >= 0.0
+
+
+@pytest.mark.parametrize(("excess_s", "is_late"), [(0.0, False), (0.1, True)])
+def test_a_request_is_late_beyond_its_objective(excess_s, is_late):
+    node = Node().arrive()
+    node.log.end(node.job, "success", node.says("slo_s")[0] + excess_s)
+    assert node.says("outcome", "is_late") == ("success", is_late)
+
+
 async def test_doctor_names_the_peers_that_force_the_formula():
     view = Node(quote_of("ppo_router"), on.PeerQuoteKnown("ben", False)).runner.view
     settings = node_settings(None, {"policy": "ppo_router"})

@@ -70,7 +70,9 @@ async def test_a_peer_that_is_silent_is_suspected_and_then_gone_and_said_to_be()
     for _ in range(40):
         await a.round()
     assert a.alive() == []
-    assert a.events()[-1] == f"{b.id[:8]} does not answer"
+    assert a.events()[-1] == f"n2 ({b.id[:8]}) does not answer"
+    a.directory.forget(b.id)
+    assert a.directory.name_of(b.id) == "n2"
 
 
 async def test_a_peer_that_answers_again_is_alive_again() -> None:
