@@ -154,7 +154,9 @@ class EngineDriver:
         engine, url = self.settings.engine, self._monitor.root + path
         patience_s = max(engine.start_timeout_s, engine.stop_timeout_s)
         try:
-            with await self._client.request("POST", url, self._monitor.headers, first_byte_timeout_s=patience_s) as reply:
+            with await self._client.request(
+                "POST", url, self._monitor.headers, guard=self._monitor.guard, first_byte_timeout_s=patience_s
+            ) as reply:
                 status = reply.status
         except OSError as error:
             raise UserError(f"{error}; check that the engine runs") from None

@@ -109,6 +109,7 @@ class ListedEngine(Entry):
             exits.callback(server.close)
         monitor = monitor_of(settings, self._client, url, clock, self._node.metrics.reading)
         self._engine = self._fleet.add(settings, monitor, EngineController, exits)
+        monitor.may_run = lambda: self._engine.driver.may_run
 
     def configure(self, settings: NodeSettings) -> None:
         super().configure(settings)

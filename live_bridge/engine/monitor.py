@@ -28,8 +28,8 @@ from live_bridge.execution.canary import short_canary
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import EMBEDDINGS, PATHS, READING, ROUTES, TOKENIZING, with_fields
 from live_bridge.http.client import HttpClient
-from live_bridge.http.connecting import lookup_failure
-from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers, parse_url
+from live_bridge.http.connecting import AddressGuard
+from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = logging.getLogger(__name__)
@@ -116,6 +116,9 @@ class EngineMonitor:
         self.root = _root_of(url)
         self.address: str | None = None
         """The IP address of a replica. Requests go there, and name the host of `root` in Host and for TLS."""
+        self.guard = AddressGuard(self._has_fallen_silent)
+        self.may_run: Callable[[], bool] = lambda: True
+        """False while whatever answers at its URL is something else, and must get no request."""
         self.replica_set: object | None = None
         self.index = 0
         """Its place among the node's engines."""
@@ -191,6 +194,7 @@ class EngineMonitor:
         self.settings, root = settings, _root_of(settings.engine.url)
         if root != self.root and settings.engine.kind != "fake":
             self.root, self._is_unknown = root, self._detects
+            self.guard = AddressGuard(self._has_fallen_silent)
             self._use(self.adapter)
 
     @property
@@ -233,7 +237,7 @@ class EngineMonitor:
 
     async def read_models(self, headers: Headers | None = None) -> None:
         """Read the engine's models; if it does not list them now, the former ones stay."""
-        if self.may_be_stranger:
+        if not self.may_run():
             return
         with suppress(OSError, ValueError, KeyError, TypeError):
             status, body = await self.ask(self.root + self.adapter.models_path, MODELS_S, headers)
@@ -498,8 +502,6 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
-            if serves and self.may_be_stranger:
-                await self._check_identity()
             if serves and (self.is_draining or self._is_doubted):
                 await self._send_canaries()
         except ConnectFailed as error:
@@ -521,18 +523,8 @@ class EngineMonitor:
             self._end_doubt()
             self.gone()
 
-    @property
-    def may_be_stranger(self) -> bool:
-        """Whether its address has been free, and no lookup can tell whose it is now."""
-        return not self.alive and bool(self.models) and lookup_failure(parse_url(self.root).host) is not None
-
-    async def _check_identity(self) -> None:
-        """Raise ConnectFailed unless the server has one of the engine's models."""
-        status, body = await self._ask_models()
-        with suppress(ValueError, KeyError, TypeError):
-            if status == 200 and not self.models.keys().isdisjoint(self.adapter.models(body)):
-                return
-        raise ConnectFailed(f"{self.root}: lookups of its name fail, and its former address has other models now; check DNS")
+    def _has_fallen_silent(self) -> bool:
+        return self._clock.now() - self.answered_s > self.stale_s
 
     def _log_change(self) -> None:
         if self.alive != self._was_alive and self.is_in_service:
@@ -667,6 +659,7 @@ class EngineMonitor:
                 headers,
                 body,
                 address=self.address,
+                guard=self.guard,
                 connect_timeout_s=connect_timeout_s,
                 first_byte_timeout_s=patience_s,
             ) as reply:

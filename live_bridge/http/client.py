@@ -10,7 +10,7 @@ from typing import Self, cast
 
 import httptools
 
-from live_bridge.http.connecting import STAGGER_S, connect_first, remember, resolve
+from live_bridge.http.connecting import STAGGER_S, AddressGuard, connect_first, is_ip_address, remember, resolve
 from live_bridge.http.types import (
     BODILESS,
     ConnectFailed,
@@ -365,6 +365,7 @@ class HttpClient:
         *,
         address: str | None = None,
         fallbacks: tuple[str, ...] = (),
+        guard: AddressGuard | None = None,
         connect_timeout_s: float = 5.0,
         first_byte_timeout_s: float | None = None,
         idle_timeout_s: float | None = None,
@@ -375,6 +376,7 @@ class HttpClient:
         url                    http or https
         address                IP address to connect to; the URL's host is then only used for Host and SNI
         fallbacks              further IP addresses, in case `address` does not answer
+        guard                  chooses among the addresses of a host name, unless a certificate proves the server's identity
         connect_timeout_s      limit for connecting
         first_byte_timeout_s   limit from sending to the first byte of the response's body, not of its head: vLLM sends the head
                                of a stream long before the first token; None = no limit
@@ -390,7 +392,7 @@ class HttpClient:
         while True:
             fresh = connection is None
             if connection is None:
-                connection = await self._connect(parsed, route, url, connect_timeout_s)
+                connection = await self._connect(parsed, route, url, connect_timeout_s, guard)
             reply = ClientResponse(connection, method, url)
             idle_s = idle_timeout_s or first_byte_timeout_s or NEVER
             connection.send(reply, request, first_byte_timeout_s or NEVER, idle_s, is_at_work)
@@ -421,7 +423,9 @@ class HttpClient:
             self._timer.cancel()
             self._timer = None
 
-    async def _connect(self, parsed: ParsedUrl, route: Route, url: str, connect_timeout_s: float) -> ClientConnection:
+    async def _connect(
+        self, parsed: ParsedUrl, route: Route, url: str, connect_timeout_s: float, guard: AddressGuard | None
+    ) -> ClientConnection:
         if self._closed:
             raise ConnectFailed(f"{url}: the client has been closed")
         secure = parsed.scheme == "https"
@@ -434,17 +438,28 @@ class HttpClient:
             ssl=self._trust if secure else None,
             server_hostname=parsed.host if secure else None,
         )
+        if secure or is_ip_address(parsed.host):
+            guard = None
+        addresses: list[str] = []
+        patience_s = min(STAGGER_S, connect_timeout_s / 4)
         try:
             async with asyncio.timeout(connect_timeout_s):
-                addresses = [route[1], *route[2]] if route[1] else await resolve(parsed.host, min(STAGGER_S, connect_timeout_s / 4))
+                if guard:
+                    addresses = await guard.addresses(parsed.host, route[1], patience_s)
+                else:
+                    addresses = [route[1], *route[2]] if route[1] else await resolve(parsed.host, patience_s)
                 reached = self._reached.get(parsed.origin)
                 addresses = sorted(addresses, key=lambda address: address != reached)
                 stagger_s = min(STAGGER_S, connect_timeout_s / (2 * len(addresses)))
                 reached, (transport, connection) = await connect_first(addresses, connect, lambda lost: lost[0].abort(), stagger_s)
-        except TimeoutError:
-            raise ConnectFailed(f"{url}: no connection within {connect_timeout_s:g} s") from None
         except (OSError, UnicodeError) as error:
+            if guard and addresses:
+                guard.note_failure(error)
+            if isinstance(error, TimeoutError):
+                raise ConnectFailed(f"{url}: no connection within {connect_timeout_s:g} s") from None
             raise ConnectFailed(f"{url}: no connection: {error}") from error
+        if guard:
+            guard.note_connection(reached)
         if reached != addresses[0]:
             remember(self._reached, parsed.origin, reached)
         if not transport.is_closing():

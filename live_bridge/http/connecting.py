@@ -2,8 +2,10 @@
 
 import asyncio
 import ipaddress
+import math
 import socket
 import threading
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor, Future
 from functools import lru_cache, partial
@@ -51,12 +53,13 @@ class _Resolver:
         self._lookups: dict[str, tuple[asyncio.Future[list[str]], float]] = {}  # with their start times
         self._known: dict[str, list[str]] = {}
         self.failures: dict[str, str] = {}  # of the names whose latest lookup has had no answer
+        self._asked_s: dict[str, float] = {}  # when the latest lookup with an answer began, on the monotonic clock
 
     async def resolve(self, host: str, patience_s: float) -> list[str]:
         loop = asyncio.get_running_loop()
         if host not in self._lookups:
             lookup = loop.run_in_executor(_ThreadPerCall(), _getaddrinfo, host)
-            lookup.add_done_callback(partial(self._record, host))
+            lookup.add_done_callback(partial(self._record, host, time.monotonic()))
             self._lookups[host] = lookup, loop.time()
         lookup, start_s = self._lookups[host]
         if host in self._known:
@@ -65,7 +68,15 @@ class _Resolver:
             await asyncio.wait([lookup])
         return self._known.get(host) or lookup.result()
 
-    def _record(self, host: str, lookup: asyncio.Future[list[str]]) -> None:
+    def is_looking_up(self, host: str) -> bool:
+        return host in self._lookups
+
+    def confirmed(self, host: str, since_s: float) -> list[str]:
+        """Return the addresses of a name if its latest lookup has succeeded, and began after `since_s`."""
+        is_recent = host not in self.failures and self._asked_s.get(host, -math.inf) >= since_s
+        return self._known.get(host, []) if is_recent else []
+
+    def _record(self, host: str, asked_s: float, lookup: asyncio.Future[list[str]]) -> None:
         del self._lookups[host]
         error = None if lookup.cancelled() else lookup.exception()
         if lookup.cancelled():
@@ -77,9 +88,14 @@ class _Resolver:
         self._known.pop(host, None)
         if error is None:
             remember(self._known, host, lookup.result())
+            remember(self._asked_s, host, asked_s)
 
 
 _RESOLVERS: WeakKeyDictionary[asyncio.AbstractEventLoop, _Resolver] = WeakKeyDictionary()
+
+
+def _resolver() -> _Resolver:
+    return _RESOLVERS.setdefault(asyncio.get_running_loop(), _Resolver())
 
 
 def remember(by_name: dict[str, T], name: str, value: T) -> None:
@@ -105,13 +121,50 @@ async def resolve(host: str, patience_s: float = STAGGER_S) -> list[str]:
     """
     if is_ip_address(host):
         return [host]
-    return await _RESOLVERS.setdefault(asyncio.get_running_loop(), _Resolver()).resolve(host, patience_s)
+    return await _resolver().resolve(host, patience_s)
 
 
 def lookup_failure(host: str) -> str | None:
     """Return the error of the latest lookup if the name server has failed it. The name's addresses are then only remembered."""
-    resolver = _RESOLVERS.get(asyncio.get_running_loop())
-    return resolver.failures.get(host) if resolver else None
+    return _resolver().failures.get(host)
+
+
+class AddressGuard:
+    """Keeps the connections to a server that cannot prove its identity away from an address that it may have freed.
+
+    While lookups fail or hang, only the address at which the server has stayed reachable counts. Once that is lost, a newer
+    lookup must list it again.
+    """
+
+    def __init__(self, has_fallen_silent: Callable[[], bool]) -> None:
+        """`has_fallen_silent` tells a server that is gone from a lost packet."""
+        self._has_fallen_silent = has_fallen_silent
+        self._held: str | None = None
+        self._lost_s = -math.inf  # on the monotonic clock
+
+    async def addresses(self, host: str, only: str | None, patience_s: float) -> list[str]:
+        """As `resolve`, but return only those that are known to be the server's. `only` restricts them to one.
+
+        errors   OSError, also if there is none; UnicodeError
+        """
+        resolver = _resolver()
+        if only and (only == self._held or only in resolver.confirmed(host, self._lost_s)):
+            return [only]
+        listed = await resolver.resolve(host, patience_s)
+        confirmed = [address for address in resolver.confirmed(host, self._lost_s) if only in (None, address)]
+        if self._held and self._held in listed and (not confirmed or resolver.is_looking_up(host)):
+            return [self._held]
+        if not confirmed:
+            raise OSError(f"another server may have its address by now, and no lookup of {host} confirms it; check DNS")
+        return confirmed
+
+    def note_connection(self, address: str) -> None:
+        self._held = address
+
+    def note_failure(self, error: Exception) -> None:
+        if self._held is None or isinstance(error, ConnectionRefusedError) or self._has_fallen_silent():
+            self._held = None
+            self._lost_s = time.monotonic()
 
 
 async def connect_first(

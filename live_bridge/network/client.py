@@ -5,6 +5,7 @@ import socket
 from typing import Any
 
 from live_bridge.http.client import ClientConnection, ClientResponse, HttpClient, Route
+from live_bridge.http.connecting import AddressGuard
 from live_bridge.http.types import ConnectFailed, ParsedUrl, parse_url
 from live_bridge.network.link import HTTP, Stream
 from live_bridge.network.mesh import Mesh
@@ -43,7 +44,9 @@ class MemberClient(HttpClient):
         else:
             super().keep(line)
 
-    async def _connect(self, parsed: ParsedUrl, route: Route, url: str, connect_timeout_s: float) -> ClientConnection:
+    async def _connect(
+        self, parsed: ParsedUrl, route: Route, url: str, connect_timeout_s: float, guard: AddressGuard | None
+    ) -> ClientConnection:
         mesh, member, connection = self._mesh, str(route[1]), ClientConnection(self, route, connect_timeout_s)
         if self.has_left:
             raise ConnectFailed("this node has left its network")

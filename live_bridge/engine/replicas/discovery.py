@@ -28,6 +28,7 @@ class ReplicaMonitor(EngineMonitor):
         super().__init__(client, engine.url, engine.kind, clock, period_s, max_age_s, headers, count)
         self.settings, self.address = settings, address
         self.in_service = lambda: False
+        self.may_run = lambda: address is not None
         self.is_listed = False
         """Whether its address counts as one of the name's."""
         self.found_s = clock.now()
@@ -75,10 +76,6 @@ class ReplicaMonitor(EngineMonitor):
             self.probed_s, self.is_absent = self._clock.now(), True
         else:
             await super().poll()
-
-    async def read_models(self, headers: Headers | None = None) -> None:
-        if self.address is not None:
-            await super().read_models(headers)
 
     async def probe(self) -> None:
         """Poll it, and read its models if it has come up: a rollout may change them."""

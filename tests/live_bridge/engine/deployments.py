@@ -119,7 +119,6 @@ async def node_of(folder, deployment, **capacity):
     with (
         patch("live_bridge.engine.replicas.discovery.resolve", deployment.resolve),
         patch("live_bridge.engine.replicas.discovery.lookup_failure", lambda _: deployment.lookup_failure),
-        patch("live_bridge.engine.monitor.lookup_failure", lambda _: deployment.lookup_failure),
         patch("live_bridge.engine.replicas.replica_set.scale", deployment.scale),
     ):
         async with running_node(made):

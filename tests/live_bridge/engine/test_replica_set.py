@@ -360,19 +360,15 @@ async def test_an_unknown_model_starts_one_pod_from_zero_with_growing_pauses(tmp
         assert await node.ask("renamed") in deployment.listed()
 
 
-@pytest.mark.parametrize(("model", "is_scaled_down", "is_used"), [("m", False, True), ("other", False, False), ("m", True, False)])
 @in_virtual_time
-async def test_while_lookups_fail_a_freed_address_is_used_only_if_it_may_be_a_restart(tmp_path, model, is_scaled_down, is_used):
+async def test_while_lookups_fail_an_address_that_the_node_has_freed_is_not_used_again(tmp_path):
     deployment = Deployment(2, load_s=1e6, **SCALED | {"max_replicas": 2})
     async with node_of(tmp_path, deployment) as node:
         deployment.lookup_failure = "Temporary failure in name resolution"
-        if not is_scaled_down:
-            deployment.set_replicas(1)
-        await node.keep(1 if is_scaled_down else 2, 120.0)
+        await node.keep(1, 120.0)
         deployment.gone_s.clear()
-        deployment.models["10.0.0.1"] = model
         await node.keep(2, 30.0)
-        assert ("10.0.0.1" in node.addresses) == is_used
+        assert node.addresses == ["10.0.0.2"]
         assert node.told("lookups of vllm fail") == [f"replica set vllm: {node.replicas['error']}"]
         deployment.lookup_failure = None
         await asyncio.sleep(5.0)

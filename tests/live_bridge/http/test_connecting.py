@@ -10,7 +10,9 @@ import uvloop
 
 from live_bridge.http import client as http_client
 from live_bridge.http.client import HttpClient
-from live_bridge.http.connecting import connect_first, resolve
+from live_bridge.http.connecting import AddressGuard, connect_first, resolve
+from live_bridge.http.server import HttpServer
+from live_bridge.http.types import ConnectFailed
 from live_bridge.peers import client as peer_client
 from live_bridge.peers.client import AddressError, AddressPolicy
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
@@ -126,3 +128,45 @@ async def test_an_old_pin_follows_its_name_to_allowed_addresses_only(zone, monke
     zone["peer.test"] = ["10.0.0.6", "10.0.1.1"]
     with pytest.raises(AddressError, match="in no allowed network"):
         await policy.resolve("http://peer.test")
+
+
+@both_loops
+@pytest.mark.parametrize("address", [None, HOST], ids=["plain", "replica"])
+@pytest.mark.parametrize("outage", [{"a.test": socket.EAI_AGAIN}, {}], ids=["failing", "hanging"])
+def test_without_lookups_a_guard_keeps_a_running_server_and_avoids_its_freed_address(zone, run, address, outage):
+    async def answer(request, response):
+        response.send(200, [(b"connection", b"close")], b"")
+
+    async def check():
+        zone["a.test"] = [HOST]
+        own, stranger = HttpServer(answer), HttpServer(answer)
+        port = await own.listen(HOST, 0)
+        async with HttpClient() as client:
+            ask = partial(fetch, client, f"http://a.test:{port}/", address=address, guard=AddressGuard(lambda: False))
+            await ask()
+            zone.clear()
+            zone.update(outage)
+            assert (await ask())[0] == 200
+            own.close()
+            with pytest.raises(ConnectFailed):
+                await ask()
+            await stranger.listen(HOST, port)
+            with pytest.raises(ConnectFailed, match="check DNS"):
+                await ask()
+            zone["a.test"] = [HOST]
+            zone.ended.set()
+            await resolve("a.test", 10)
+            assert (await ask())[0] == 200
+            stranger.close()
+
+    run(check())
+
+
+async def test_without_lookups_a_guard_avoids_an_address_that_it_has_never_reached(zone):
+    guard = AddressGuard(lambda: False)
+    zone["a.test"] = [HOST, SILENT]
+    assert await guard.addresses("a.test", None, 10) == [HOST, SILENT]
+    guard.note_connection(HOST)
+    zone["a.test"] = socket.EAI_AGAIN
+    guard.note_failure(TimeoutError())  # one lost packet
+    assert await guard.addresses("a.test", None, 10) == [HOST]
