@@ -88,7 +88,7 @@ class CompletionsHandler:
         self._resumes = node.settings.api.resume_streams
         self.sizer = RequestSizer(node.runner, engine_client)
         self._market = Market(node, engine_client, delegation_client, models, self.failover)
-        self._errors = ErrorResponses(node, delegation_client, models)
+        self._errors = ErrorResponses(node, delegation_client, models, engine_client.engines)
         self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
         self._settings = node.settings
 

@@ -9,6 +9,7 @@ from live_bridge.api.client_writer import ClientWriter
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.engine.answers import read_answer, record_error
 from live_bridge.engine.attempt_loop import AttemptLoop
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.aborts import AnswerAborted, has_aborted_choice
 from live_bridge.execution.attempt import SUCCESS, Attempt, Failure
 from live_bridge.execution.job import InFlightRequest
@@ -94,7 +95,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
             used = 0 if is_uncounted else job.prompt_tokens + job.tokens
             bucket.give_back(reserved if error and not response.started else reserved - (used or reserved))
         if error:
-            _send_error(job, response, error)
+            _send_error(job, response, error, client.engines.engine_at(error))
         elif facts:
             handler.failover.record_success(job, client.engines)
     finally:
@@ -102,11 +103,11 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
             handler.end_unscheduled(request, response, user, job)
 
 
-def _send_error(job: InFlightRequest, response: Response, error: Attempt) -> None:
+def _send_error(job: InFlightRequest, response: Response, error: Attempt, engine: EngineMonitor) -> None:
     if response.started:
         response.abort()
         return
-    fault = "refuses the node's key; set engine.api_key_file" if error.status else "does not answer; `live_bridge doctor` says why"
+    fault = engine.key_fault if error.status else "does not answer; `live_bridge doctor` says why"
     response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
 
 

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from live_bridge.api.auth import retry_after
 from live_bridge.context import NodeContext
+from live_bridge.engine.pool import EnginePool
 from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE, Failed, Rejected
 from live_bridge.execution.attempt import NO_RETRY, REJECTED, UNAVAILABLE
 from live_bridge.execution.fields import WEB_SEARCH
@@ -56,7 +57,8 @@ def _permanent_refusal(job: InFlightRequest) -> tuple[str, str]:
 
 
 class ErrorResponses:
-    def __init__(self, node: NodeContext, delegation_client: DelegationClient, models: ModelCatalog) -> None:
+    def __init__(self, node: NodeContext, delegation_client: DelegationClient, models: ModelCatalog, engines: EnginePool) -> None:
+        self._engines = engines
         self._runner = node.runner
         self._status = node.status
         self._directory = node.directory
@@ -111,6 +113,14 @@ class ErrorResponses:
                 text += f"; {self.name_of(peer)} {fault or 'does not answer'}"
         return text
 
+    def _engine_faults(self, job: InFlightRequest, assignment: Failed | Rejected) -> str:
+        """Name what the operator must do for the own engines, as the end of an error message."""
+        if job.only_at:
+            return ""
+        if self._runner.view.is_paused(job.engines):
+            return "; the node's operator ends the pause with `live_bridge resume`"
+        return "".join(f"; {fault}" for fault in self._engines.setup_faults(job.engines)) if isinstance(assignment, Failed) else ""
+
     def _other_terms(self, job: InFlightRequest) -> str:
         """Name the terms in which a seller of the request differs, as the end of an error message."""
         text = self._status.problems.text_of(TERMS) if job.only_at else ""
@@ -122,7 +132,9 @@ class ErrorResponses:
         error = best_error(job.attempts, search.avoided)
         job.executor = error.peer
         engine = f"the engine of {self.name_of(error.peer)}"
-        if error.is_refusal or error.status == 401:
+        if error.status == 401 and not error.peer:
+            text = cause = f"{engine} {self._engines.engine_at(error).key_fault}"
+        elif error.is_refusal or error.status == 401:
             text = cause = f"{engine} refuses it with status {error.status}, and no other takes it"
         else:
             text = f"no provider could answer{self._other_terms(job)}"
@@ -158,9 +170,7 @@ class ErrorResponses:
             text += f"; {_NO_LEDGER}" if job.only_at else ""
         elif self.lacks_credit(job):
             text += f"; {self._status.lack_of_credit()}"
-        text += self._seller_faults(job) + self._other_terms(job)
-        if not job.only_at and self._runner.view.is_paused(job.engines):
-            text += "; the node's operator ends the pause with `live_bridge resume`"
+        text += self._seller_faults(job) + self._other_terms(job) + self._engine_faults(job, assignment)
         self.record_cause(job.facts, text)
         if isinstance(assignment, Rejected):
             retry_s = self._runner.clock.to_wall_seconds(assignment.retry_s)

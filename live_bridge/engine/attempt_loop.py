@@ -66,6 +66,8 @@ class AttemptLoop:
             for attempt in self.job.attempts:
                 if isinstance(attempt.executor, int) and (attempt.is_aborted or attempt.status in (401, 500)):
                     self.pool.engine_at(attempt).doubt()
+                if isinstance(attempt.executor, int) and attempt.status == 401:
+                    self.pool.engine_at(attempt).recheck_api(was_denied=True)
 
     async def _judge_final_error(self, attempt: Attempt) -> None:
         """Find out whether the request is to blame for an own engine's 500, since that is no miss."""

@@ -419,7 +419,8 @@ class EngineController:
             dispatch(on.EngineStarted(index))
         elif not is_serving and is_expected and provider.node.power != power.STARTING:
             dispatch(on.EngineStarting(index))
-        if provider.answers != (is_serving or is_expected):
+        takes_requests = not self.monitor.setup_fault if is_serving else is_expected
+        if provider.answers != takes_requests:
             dispatch(on.EngineDown(index) if provider.answers else on.EngineUp(index))
         is_late = self.observed is STARTING and (self._elapsed_s > self._overdue_s or self._failed_starts or self._action_error)
         if is_late and provider.node.power == power.STARTING and not provider.node.overdue:

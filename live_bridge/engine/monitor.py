@@ -50,6 +50,13 @@ REACH_S = 1.0
 DOUBT_S = 60.0
 """Wall-clock seconds for which a failed request can keep an engine unready. Only users can show that its canaries are wrong."""
 _MAX_CANARIES = 32
+DENIED = 401, 403
+_NO_SUCH_ROUTE = 404, 405, 501
+_USUAL_ROUTES = "/v1/chat/completions", "/v1/completions", EMBEDDINGS, "/v1/rerank", "/v1/audio/transcriptions"
+"""All under /v1, since vLLM's key leaves routes such as /rerank open."""
+NO_KEY = "wants an API key, and the node has none for it; set engine.api_key_file, and reload"
+WRONG_KEY = "refuses the node's API key; put the engine's key into engine.api_key_file, and reload"
+NO_API = "has no OpenAI-compatible API at engine.url; check its port, and that its path ends at or before /v1"
 
 
 class Execution:
@@ -139,6 +146,10 @@ class EngineMonitor:
         """Whether it refuses new requests because it is shutting down. It still passes probes, and finishes running requests."""
         self.fails_canary = False
         """Whether it passes probes, but fails a trivial request of each kind that it has served."""
+        self.setup_fault = ""
+        """Why it takes no request, although it passes probes: NO_KEY, WRONG_KEY or NO_API. It names no address."""
+        self.lists_no_model = False
+        """Whether the latest probe has found a server that is no engine."""
         self.was_asleep = False
         """By the engine's latest answer."""
         self.answered_s = -math.inf
@@ -174,6 +185,10 @@ class EngineMonitor:
         self._is_gone = False  # for certain, and not only silent
         self._has_proxy = False  # one has answered in its place
         self._was_alive = True  # as last logged
+        self._logged_fault = ""
+        self._checked_headers: Headers | None = None  # with which its API was last checked; None = a check is due
+        self._checked_s = -math.inf
+        self._was_denied = False  # on another page than the list of models
         self._wake = asyncio.Event()
         self._woken_s = -math.inf  # by a failure, on the monotonic clock
         self._canaries: dict[tuple[str, str, bool], bytes] = {}  # by path, model and `stream` of served requests; latest last
@@ -195,6 +210,7 @@ class EngineMonitor:
         if root != self.root and settings.engine.kind != "fake":
             self.root, self._is_unknown = root, self._detects
             self.guard = AddressGuard(self._has_fallen_silent)
+            self.recheck_api()
             self._use(self.adapter)
 
     @property
@@ -307,7 +323,7 @@ class EngineMonitor:
     @property
     def is_ready(self) -> bool:
         """Whether a balancer should send requests for it. Those that come nonetheless still try an engine that is alive."""
-        return self.alive and not (self.fails_canary and self._is_doubted)
+        return self.alive and not self.setup_fault and not (self.fails_canary and self._is_doubted)
 
     @property
     def _is_doubted(self) -> bool:
@@ -502,10 +518,13 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
-            if serves and (self.is_draining or self._is_doubted):
+            if serves and not self.is_draining:
+                await self._check_api()
+            if serves and not self.setup_fault and (self.is_draining or self._is_doubted):
                 await self._send_canaries()
         except ConnectFailed as error:
             self._failed("unreachable", str(error))
+            self.lists_no_model = False
             serves = False
             has_timed_out = isinstance(error.__context__, TimeoutError)
         except OSError as error:
@@ -516,19 +535,61 @@ class EngineMonitor:
         self.serves, self.probed_s = bool(serves), asked_s
         self.is_absent, self.is_silent = serves is False, is_silent
         if serves:
-            self._is_gone = False
+            self._is_gone = self.lists_no_model = False
             self.heard()
         elif serves is False and not has_timed_out:  # one lost packet must not take an engine out of use
             self.is_draining = False
             self._end_doubt()
             self.gone()
 
+    def recheck_api(self, *, was_denied: bool = False) -> None:
+        """Let the next probe check the API. `was_denied` is a reason not to rely on the list of models, which may be open."""
+        self._checked_headers = None
+        self._was_denied |= was_denied
+
+    async def _check_api(self) -> None:
+        """Update `setup_fault`. /health and /metrics say nothing about that: vLLM's key guards neither."""
+        headers, former = self.headers, self.setup_fault
+        if headers != self._checked_headers or (former and self._clock.now() - self._checked_s >= self.stale_s):
+            with suppress(OSError):  # the next probe tries again
+                self.setup_fault = await self._find_setup_fault()
+                self._checked_headers, self._checked_s = headers, self._clock.now()
+        if self.setup_fault:
+            self.error = f"{self.root} {self.setup_fault}"
+        elif former:
+            self.error = None
+            await self.read_models()
+
+    async def _find_setup_fault(self) -> str:
+        """A server may hide its models, and still serve. So empty requests decide, which it refuses without any work."""
+        status, _ = await self.ask(self.root + self.adapter.models_path)
+        if status in (*DENIED, *_NO_SUCH_ROUTE):
+            self._was_denied = False
+        elif not self._was_denied:
+            return ""
+        statuses = set()
+        for path in _USUAL_ROUTES:
+            status, _ = await self.ask(self.root + path, body=b"{}")
+            if status not in (*DENIED, *_NO_SUCH_ROUTE):
+                self._was_denied = False
+                return ""
+            statuses.add(status)
+        if not statuses.isdisjoint(DENIED):
+            return self.key_fault
+        return "" if self._was_denied else NO_API
+
+    @property
+    def key_fault(self) -> str:
+        """What it means if the engine answers 401."""
+        return WRONG_KEY if self.headers else NO_KEY
+
     def _has_fallen_silent(self) -> bool:
         return self._clock.now() - self.answered_s > self.stale_s
 
     def _log_change(self) -> None:
-        if self.alive != self._was_alive and self.is_in_service:
-            self._was_alive = alive = self.alive
+        alive = self.alive and not self.setup_fault
+        if (alive, self.setup_fault) != (self._was_alive, self._logged_fault) and self.is_in_service:
+            self._was_alive, self._logged_fault = alive, self.setup_fault
             level, what = (logging.INFO, "the engine answers") if alive else (logging.WARNING, "waiting for the engine")
             LOG.log(level, what, extra={"engine": self.root, "kind": self.adapter.kind, "reason": None if alive else self.error})
 
@@ -550,6 +611,7 @@ class EngineMonitor:
                 status, body = await self.ask(self.url)
                 if status == 200:
                     return None if await self._is_unhealthy(asked_s) else self._note_load(body, asked_s)
+                self._was_denied |= status in DENIED  # llama.cpp's key guards the metrics, but not the models
                 self._failed("status", f"{self.url}: answers {status}, must answer 200; does the engine export metrics?")
         except ConnectFailed:
             raise
@@ -615,10 +677,13 @@ class EngineMonitor:
                 serves = bool(self.adapter.models(body))
         elif status == 404:  # some servers have no such page
             serves = (await self.ask(f"{self.root}/health"))[0] == 200
-        if not serves and status not in (401, 403):  # the first request will say that the key is wrong
+        if not serves and status not in DENIED:  # `_check_api` explains those
             text = f"{url}: answers {status} and lists no model; is the engine running at this address?"
+            self.lists_no_model = status < 500 and status != 429
+            if self.lists_no_model:
+                text += " Check the port in engine.url, and that its path ends at or before /v1"
             self._failed("status", f"{self.error} {text}" if self.adapter.load_path else text)
-            return None if status >= 500 or status == 429 else False
+            return False if self.lists_no_model else None
         return self.adapter.load_path is not None or self._note_ok()
 
     async def is_sleeping(self) -> bool:
@@ -669,6 +734,8 @@ class EngineMonitor:
         """Record that no engine is at the address, until a probe finds one."""
         self._is_unknown = self._detects  # another engine may come up there
         self._reports_hits = False
+        self.setup_fault = ""
+        self.recheck_api()
         if not self._is_gone:
             self._is_gone = True
             self.turned()
@@ -682,7 +749,8 @@ class EngineMonitor:
         return self._note_asleep() if load.asleep else self._note_ok()
 
     def _note_ok(self) -> bool:
-        self.error = None
+        if not self.setup_fault:
+            self.error = None
         self._count("ok")
         return True
 

@@ -7,7 +7,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 
 from live_bridge.engine.adapters import Adapter
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import DENIED, NO_API, EngineMonitor
 from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.execution.health import Health
 from live_bridge.execution.job import InFlightRequest
@@ -15,6 +15,10 @@ from live_bridge.execution.job import InFlightRequest
 MAX_RESPONSES = 100_000
 """Stored responses whose engine is remembered; for older ones, the node asks its engines."""
 _RESPONSE_ID = re.compile(rb'"id"\s*:\s*"([\w-]{1,200})"')
+
+
+def _is_usable(engine: EngineMonitor) -> bool:
+    return engine.is_in_service and engine.alive and not engine.setup_fault
 
 
 class EnginePool:
@@ -109,7 +113,7 @@ class EnginePool:
     def pick(self, *, model: str = "") -> EngineMonitor:
         """Return the idlest engine with a model, for what needs no scheduler: a page, or a question of the node itself."""
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
-        return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.is_suspect, engine.in_flight))
+        return min(able, key=lambda engine: (not _is_usable(engine), engine.is_suspect, engine.in_flight))
 
     def engine_of(self, job: InFlightRequest) -> EngineMonitor:
         return self.monitors[job.engine]
@@ -132,6 +136,8 @@ class EnginePool:
         self.health.record(attempt, time.monotonic())
         if attempt.failure is None:
             return
+        if attempt.status in DENIED:
+            engine.recheck_api()
         if attempt.failure is Failure.UNREACHABLE:
             attempt.is_alive = False
             self.drop(engine)
@@ -158,7 +164,7 @@ class EnginePool:
     @property
     def healthy(self) -> bool:
         """Return whether any engine answers and has not just failed."""
-        return any(engine.alive and engine.is_in_service and not engine.failing for engine in self.monitors)
+        return any(_is_usable(engine) and not engine.failing for engine in self.monitors)
 
     def rescue(self, *, elsewhere: bool) -> None:
         """Take unanswered requests back from engines that have stopped answering, if somebody else can execute them.
@@ -186,6 +192,12 @@ class EnginePool:
     def error(self) -> str | None:
         """Return what is wrong with the engines; None if nothing is."""
         return "; ".join(engine.error for engine in self.listed if engine.error) or None
+
+    def setup_faults(self, indices: Sequence[int]) -> list[str]:
+        """Tell a client what keeps these engines, or else all, from serving until their operator acts."""
+        engines = [engine for engine in self.listed if engine.is_in_service and (not indices or engine.index in indices)]
+        faults = (engine.setup_fault or (NO_API if engine.lists_no_model else "") for engine in engines)
+        return [f"an engine of this node {fault}" for fault in dict.fromkeys(faults) if fault]
 
     def when_down(self, call: Callable[[], None]) -> None:
         """Call `call` whenever an engine stops answering."""

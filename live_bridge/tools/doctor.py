@@ -346,6 +346,8 @@ class Doctor:
 
     async def _describe_engine(self, settings: NodeSettings, monitor: EngineMonitor) -> str:
         """Check an engine that answers."""
+        if monitor.setup_fault:
+            raise UserError(str(monitor.error))
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")
         if settings.engine.release == "sleep" and (await monitor.ask(f"{monitor.root}/is_sleeping"))[0] != 200:

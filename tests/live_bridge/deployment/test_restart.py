@@ -17,6 +17,7 @@ from live_bridge.deployment.protections import check_protections, record_protect
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_settings
+from live_bridge.engine.monitor import WRONG_KEY
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.tools import doctor
 from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in
@@ -137,10 +138,30 @@ async def test_a_reload_or_a_start_that_confirms_a_change_does_not_ask_for_that(
         assert not (await nodes.get("/status"))["problems"]
 
 
-async def test_a_reload_sends_the_engine_its_new_key(tmp_path):
+class GuardedEngine(Engine):
+    key = b"old"
+
+    async def _handle(self, request, response):
+        if request.path.startswith("/v1") and request.header(b"authorization") != b"Bearer " + self.key:
+            response.send(401, [], b"")
+        else:
+            await super()._handle(request, response)
+
+
+async def test_a_node_names_a_refused_key_until_a_reload_brings_the_new_one(tmp_path):
+    async def has_state(state):
+        return (await nodes.get("/status"))["engines"][0]["state"] == state
+
     file = tmp_path / "engine.key"
     file.write_text("old")
-    async with Engine() as engine, running_nodes(tmp_path, [engine], engine={"api_key_file": str(file)}) as nodes:
+    async with GuardedEngine() as engine, running_nodes(tmp_path, [engine], engine={"api_key_file": str(file)}) as nodes:
+        engine.key = b"new"
+        assert WRONG_KEY in (await nodes.ask())[1]["error"]["message"]
+        await nodes.until(lambda: has_state("down"))
+        assert WRONG_KEY in (await nodes.ask())[1]["error"]["message"]
+        assert WRONG_KEY in (await nodes.get("/ready"))["error"]["message"]
+        assert WRONG_KEY in str(log_of(nodes))
         await reloaded(nodes, "success", lambda: file.write_text("new"))
+        await nodes.until(lambda: has_state("serving"))
         await nodes.ask()
         assert engine.asked[-1].header(b"authorization") == b"Bearer new"

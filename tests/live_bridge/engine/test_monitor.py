@@ -119,7 +119,7 @@ def test_a_healthy_engine_is_read_again_and_again(time_scale: float) -> None:
         assert monitor.alive and monitor.error is None
         assert 0.0 <= monitor.age_s <= STALE_S * time_scale
         assert counts["ok"] >= 3 and len(counts) == 1
-        assert backend.keys == {b"Bearer engine-key"} and backend.paths == {"/metrics"}
+        assert backend.keys == {b"Bearer engine-key"} and backend.paths == {"/metrics", "/v1/models"}
 
     watched(scenario, time_scale=time_scale)
 
@@ -330,8 +330,9 @@ def test_a_failed_request_makes_the_monitor_look_at_once() -> None:
 
 def test_an_engine_without_metrics_is_only_asked_whether_it_is_there() -> None:
     async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
-        backend.status = 401
-        await backend.polls(2)
+        backend.pages["/v1/models"] = MODELS
+        backend.paths.clear()
+        await monitor.poll()
         assert backend.paths == {"/v1/models"}
         assert monitor.alive and monitor.load() is None
         backend.down()
@@ -345,3 +346,27 @@ def test_an_engine_without_metrics_is_at_work_while_it_completes_answers(end_s: 
     monitor = EngineMonitor(HttpClient(), "http://127.0.0.1:1", "openai", Clock(), 1.0, 5.0, [], lambda _: None)
     monitor.served.append(Measured(-100.0, end_s, 1, 1, is_whole))
     assert monitor.is_at_work() == is_at_work
+
+
+@pytest.mark.parametrize(
+    ("metrics", "models", "others", "fault"),
+    [
+        pytest.param(200, 401, 401, monitor_module.WRONG_KEY, id="vLLM"),
+        pytest.param(401, 200, 401, monitor_module.WRONG_KEY, id="llama.cpp"),
+        pytest.param(404, 404, 404, monitor_module.NO_API, id="another service"),
+        pytest.param(200, 403, 400, "", id="hidden models"),
+        pytest.param(403, 200, 400, "", id="hidden metrics"),
+        pytest.param(200, 404, 422, "", id="no list of models"),
+    ],
+)
+def test_a_healthy_server_that_takes_no_request_is_not_ready(metrics: int, models: int, others: int, fault: str) -> None:
+    async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
+        backend.well, backend.status = 200, others
+        backend.pages = {"/metrics": (metrics, VLLM.encode()), "/v1/models": (models, MODELS[1])}
+        monitor.headers = [(b"authorization", b"Bearer another")]
+        await monitor.poll()
+        assert (monitor.alive, monitor.is_ready, monitor.setup_fault) == (True, not fault, fault)
+        backend.status, backend.pages = 200, {"/v1/models": MODELS}
+        await until(lambda: monitor.is_ready and monitor.error is None)
+
+    watched(scenario)
