@@ -4,6 +4,7 @@ import asyncio
 import logging
 import math
 import time
+from pathlib import Path
 
 from live_bridge.api.auth import ApiKey, retry_after
 from live_bridge.api.client_writer import ClientWriter
@@ -11,6 +12,7 @@ from live_bridge.api.errors import AGAIN, OVERLOADED, ErrorResponses, refuse
 from live_bridge.api.market_loop import Market, MarketLoop
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.api.sizing import RequestSizer
+from live_bridge.api.stored_responses import IdRecorder, RecordingWriter, ResponseOwners
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
@@ -22,6 +24,7 @@ from live_bridge.execution.request import (
     ALL_USAGE,
     MOST_TOKENS,
     PATHS,
+    RESPONSES,
     TOKENIZING,
     BadRequestError,
     RequestInfo,
@@ -91,6 +94,7 @@ class CompletionsHandler:
         self._errors = ErrorResponses(node, delegation_client, models, engine_client.engines)
         self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
         self._settings = node.settings
+        self.owners = ResponseOwners(Path(node.settings.data_dir))
 
     def refuse_if_draining(self, response: Response) -> bool:
         if self._status.draining:
@@ -130,6 +134,8 @@ class CompletionsHandler:
         facts = None
         try:
             facts = self._parse(request, user)
+            if user and request.path.startswith(RESPONSES) and await self.owners.check(request, user, self.engine_client):
+                facts = facts._replace(needs_store=True)
             job = await self._admit(request, response.request_id, facts, user)
         except BadRequestError as error:
             self._metrics.http_error(error.code)
@@ -142,7 +148,12 @@ class CompletionsHandler:
         if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):
             self.end_refused(request, response, user, job.facts, 429, "key_tokens")
             return
-        sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
+        sink: ClientWriter
+        if user and (facts.store or facts.needs_store):
+            sink = RecordingWriter(response, job, runner.me, runner.clock.now, IdRecorder(self.owners, user))
+        else:
+            sink = ClientWriter(response, job, runner.me, runner.clock.now)
+        job.sink = sink
         job.keep_alive = sink.keep_alive
         runner.jobs[job.id] = job
         self._status.requests.begin(job, request, self._errors.model_name(job.facts))

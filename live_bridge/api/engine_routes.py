@@ -7,6 +7,7 @@ from functools import partial
 from live_bridge.api.auth import ApiKey
 from live_bridge.api.client_writer import ClientWriter
 from live_bridge.api.completions import CompletionsHandler
+from live_bridge.api.stored_responses import IdRecorder
 from live_bridge.engine.answers import read_answer, record_error
 from live_bridge.engine.attempt_loop import AttemptLoop
 from live_bridge.engine.monitor import EngineMonitor
@@ -20,6 +21,7 @@ from live_bridge.execution.request import (
     RESPONSES,
     ROUTES,
     TOKENIZING,
+    BadRequestError,
     RequestInfo,
     engine_headers,
     passed_out,
@@ -27,7 +29,7 @@ from live_bridge.execution.request import (
 from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.usage import token_counts
 from live_bridge.execution.writers import is_streamed
-from live_bridge.http.server import Response
+from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import ConnectFailed, HttpError, Request, header_of
 
 STORED = f"{RESPONSES}/{{response_id}}"
@@ -65,7 +67,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     if facts and handler.needs_scheduler(request.path, facts.model):
         await handler.answer(request, response, user)
         return
-    if handler.refuse_if_draining(response):
+    if handler.refuse_if_draining(response) or (user and await _refuse_foreign_ids(handler, request, response, user)):
         return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0
@@ -86,9 +88,9 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         sent.headers = job.headers  # with the span as parent
     try:
         is_at_fault = client.is_at_fault if request.path in (*GENERATING, *READING) else None
-        await AttemptLoop(
-            job, client.engines, handler.failover.budget, partial(_attempt, handler, job, sent, response), is_at_fault
-        ).run()
+        recorder = IdRecorder(handler.owners, user) if user and stored else None  # a background response gains items
+        attempt = partial(_attempt, handler, job, sent, response, recorder)
+        await AttemptLoop(job, client.engines, handler.failover.budget, attempt, is_at_fault).run()
         error = best_error(job.attempts) if job.attempt.failure else None
         if bucket:
             is_uncounted = job.is_answered and not job.prompt_tokens  # a stream without `usage` costs what it has reserved
@@ -103,6 +105,19 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
             handler.end_unscheduled(request, response, user, job)
 
 
+async def _refuse_foreign_ids(handler: CompletionsHandler, request: Request, response: Response, user: ApiKey) -> bool:
+    """Send an error and return True if a request names anything stored that is not this key's."""
+    try:
+        if stored := STORED_ID.match(request.path):
+            handler.owners.require(stored[0].rpartition("/")[2], user)
+        elif request.path.startswith(RESPONSES):
+            await handler.owners.check(request, user, handler.engine_client)
+    except BadRequestError as error:
+        send_error(response, error.status, str(error), error.code)
+        return True
+    return False
+
+
 def _send_error(job: InFlightRequest, response: Response, error: Attempt, engine: EngineMonitor) -> None:
     if response.started:
         response.abort()
@@ -111,7 +126,9 @@ def _send_error(job: InFlightRequest, response: Response, error: Attempt, engine
     response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
 
 
-async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: Request, response: Response) -> Attempt:
+async def _attempt(
+    handler: CompletionsHandler, job: InFlightRequest, request: Request, response: Response, recorder: IdRecorder | None
+) -> Attempt:
     """As `EngineClient.attempt`, for a request that is forwarded unchanged."""
     client, runs_model = handler.engine_client, job.path in (*GENERATING, *READING)
     engine = client.engines.engine_of(job)
@@ -132,6 +149,8 @@ async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: R
                 async for chunk in reply:
                     if runs_model and has_aborted_choice(job.path, chunk):
                         raise AnswerAborted
+                    if recorder:
+                        recorder.feed(chunk)
                     await response.write(chunk)
                 response.end()
             else:
@@ -139,6 +158,8 @@ async def _attempt(handler: CompletionsHandler, job: InFlightRequest, request: R
                 if runs_model and has_aborted_choice(job.path, body):
                     raise AnswerAborted
                 attempt.prompt_tokens, attempt.tokens = token_counts(body)
+                if recorder:
+                    recorder.whole(headers, body)
                 response.send(status, headers, body)
     except HttpError as error:
         attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR, f"engine: {error}")

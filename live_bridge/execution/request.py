@@ -159,6 +159,13 @@ def parse_request(
     )
 
 
+def item_references(body: dict[str, Any]) -> list[Any]:
+    """Return the ids of the stored items that the input of a response refers to. A reference may leave out its type."""
+    items = body.get("input")
+    named = (item for item in (items if isinstance(items, list) else [items]) if isinstance(item, dict) and "id" in item)
+    return [item["id"] for item in named if item.get("type") == "item_reference" or not (item.get("type") or item.get("role"))]
+
+
 def _form_type(path: str, headers: Headers) -> bytes:
     """Return the content type of a form with a file, such as audio; empty for other requests."""
     kind = b"" if path in PATHS else header_of(headers, b"content-type") or b""

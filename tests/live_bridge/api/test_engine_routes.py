@@ -49,7 +49,7 @@ async def test_messages_are_delegated_and_other_routes_stay_with_the_own_engine(
         form = b"multipart/form-data; boundary=cut"
         paths = ["/v1/responses", "/v1/responses/resp_1/cancel", "/v1/rerank", "/score", "/tokenize", "/sleep"]
         await nodes.ask(path="/v1/audio/transcriptions?a=b", headers=[*KEY, (b"content-type", form)])
-        assert [(await nodes.ask(path=path, headers=KEY))[0] for path in paths] == [200, 200, 200, 429, 200, 403]
+        assert [(await nodes.ask(path=path, headers=KEY))[0] for path in paths] == [200, 404, 200, 429, 200, 403]
         audio = mine.asked[0]
         assert (audio.query, audio.header(b"content-type"), audio.header(b"x-api-key")) == ("a=b", form, None)
         assert [request.path for request in theirs.asked] == ["/v1/messages"]
