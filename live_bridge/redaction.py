@@ -1,5 +1,6 @@
 """Removes tokens, keys and passwords from command lines, URLs and settings before they are shown or shared."""
 
+import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -21,12 +22,31 @@ _SECRETS = [
         r"(\bhf_)[a-z0-9]{30,}",
     )
 ]
+_MIN_VARIABLE_CHARACTERS = 6
+"""A shorter value, such as a port, is no secret, and occurs in other texts by chance."""
+_variables: dict[str, str] = {}
+"""The environment variables whose values this process keeps to itself."""
+
+
+def withhold_variable(name: str, value: str) -> None:
+    _variables[name] = value
+
+
+def without_variables(text: str, variables: Mapping[str, str] = _variables) -> str:
+    """Put ${NAME} in place of each variable's value, also where that is quoted, cut short, or a URL without its /v1."""
+    for name, value in sorted(variables.items(), key=lambda pair: -len(pair[1])):
+        for form in (repr(value)[1:-1], json.dumps(value)[1:-1], value, value.rstrip("/").removesuffix("/v1")):
+            if len(form) >= _MIN_VARIABLE_CHARACTERS and form[:_MIN_VARIABLE_CHARACTERS] in text:
+                text = text.replace(form, f"${{{name}}}")
+                for length in range(len(form), _MIN_VARIABLE_CHARACTERS - 1, -1) if "..." in text else ():
+                    text = text.replace(f"{form[:length]}...", f"${{{name}}}...")
+    return text
 
 
 def without_secrets(value: Any) -> Any:
     """Copy a text, a list of arguments or nested settings, with WITHHELD in place of each secret."""
     if isinstance(value, str):
-        return "\n".join(map(_redact_line, value.split("\n")))
+        return "\n".join(map(_redact_line, without_variables(value).split("\n")))
     if isinstance(value, Mapping):
         return {key: without_secrets(inner) for key, inner in value.items()}
     return list(_redact_arguments(value)) if isinstance(value, list | tuple) else value

@@ -18,6 +18,7 @@ from live_bridge.config import (
 )
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
+from live_bridge.variables import as_written
 from wwwserve.conf import flatten
 
 _OF_COMMANDS = ("listen", "advertise", "network", "service_tier", "api.keys_file", "slo_s.", "tls.", "ledger.")
@@ -44,7 +45,7 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
         stored = {key: value for key, value in flatten(defaults()) if key.startswith(_OF_CARDS)} | stored
     if (data_dir / NETWORK_FILE).exists():  # the terms are in the folder, which may have moved
         stored.pop("market", None)
-    return stored | {"data_dir": str(data_dir)}
+    return stored | {"data_dir": as_written(str(data_dir))}
 
 
 def _without_repeated_replicas(entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -68,7 +69,7 @@ def joined_url(data_dir: Path) -> str | None:
 
 def data_folder(config: Path | None, data_dir: str | Path | None) -> Path:
     """Return the folder that --config and --data-dir select."""
-    return Path(data_dir or merged_settings(config, _REAL_TIME).data_dir)
+    return Path(data_dir or merged_settings(config, _REAL_TIME, needs_secrets=False).data_dir)
 
 
 def command_settings(config: Path | None, data_dir: str | Path | None, extra_keys: tuple[str, ...] = ()) -> NodeSettings:
@@ -78,4 +79,4 @@ def command_settings(config: Path | None, data_dir: str | Path | None, extra_key
     used = _OF_COMMANDS + extra_keys
     stored = {key: value for key, value in stored_overrides(folder).items() if key.startswith(used) and key not in given}
     read = node_settings if "market" in extra_keys else merged_settings
-    return read(config, stored | _REAL_TIME | {"data_dir": str(folder)})
+    return read(config, stored | _REAL_TIME | {"data_dir": as_written(str(folder))}, needs_secrets=False)

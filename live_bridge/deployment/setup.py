@@ -30,12 +30,14 @@ ROUTER_POLICY = QUOTES.policy
 """The default of a node that neither competes nor can release an engine."""
 
 
-def node_settings(file: Path | None, overrides: Mapping[str, Any], of_network: str | None = None) -> NodeSettings:
+def node_settings(
+    file: Path | None, overrides: Mapping[str, Any], of_network: str | None = None, *, needs_secrets: bool = True
+) -> NodeSettings:
     """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and complete the result.
 
     errors   ConfigError that names the source of the invalid value
     """
-    return completed(merged_settings(file, overrides), given_keys(file, overrides), of_network)
+    return completed(merged_settings(file, overrides, needs_secrets=needs_secrets), given_keys(file, overrides), of_network)
 
 
 def completed(settings: NodeSettings, chosen: Container[str], of_network: str | None = None) -> NodeSettings:

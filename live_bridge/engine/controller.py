@@ -15,6 +15,7 @@ from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.monitor import EngineMonitor, engine_key
 from live_bridge.engine.states import SERVING, SILENT, STARTING, STOPPED, STOPPING, UNKNOWN, Finding, Observed, Wanted, next_state
 from live_bridge.errors import UserError
+from live_bridge.redaction import without_variables
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market import provider as power
@@ -372,7 +373,7 @@ class EngineController:
                 self._has_restart_failed = True
                 self._tell(f"engine {self.settings.label} keeps its old command; reload again to retry", logging.WARNING)
         else:
-            self._cause = f"it failed: {error}"
+            self._cause = without_variables(f"it failed: {error}")
         if self.observed in (SERVING, SILENT):
             error.__cause__ = None  # the last lines of an engine that has served may hold prompts
             if self._elapsed_s > MAX_RETRY_S or self.observed is SILENT:

@@ -12,6 +12,7 @@ from live_bridge.deployment.setup import ROUTER_POLICY
 from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
 from live_bridge.private_files import write_private
+from live_bridge.variables import as_written
 from wwwserve.agents.policies.registry import names_path
 from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.conf import YAML, with_value
@@ -54,7 +55,7 @@ class DescriptionFile:
 
 
 def describe_settings(settings: NodeSettings) -> dict[str, Any]:
-    """Return the settings that differ from the defaults, with absolute paths and without an invite. They list no engines."""
+    """Return the settings that differ from the defaults, with absolute paths and without secrets. They list no engines."""
     values = asdict(settings) | {"join": settings.join_urls, "engines": []}
     values["engine"] = {key: values["engine"][key] for key in OF_ALL_ENGINES if key != "replicas"}
     usual = defaults()
@@ -62,7 +63,8 @@ def describe_settings(settings: NodeSettings) -> dict[str, Any]:
         usual = with_value(usual, key, value)
     if settings.setup and settings.setup.market.source != "given":  # the folder has these terms
         del values["market"]
-    return _changed(values, usual) | {"data_dir": str(Path(settings.data_dir).absolute())}
+    described: dict[str, Any] = as_written(_changed(values, usual) | {"data_dir": str(Path(settings.data_dir).absolute())})
+    return described
 
 
 def describe_engine(settings: NodeSettings) -> dict[str, Any]:
@@ -71,7 +73,7 @@ def describe_engine(settings: NodeSettings) -> dict[str, Any]:
     own = {key: value for key, value in asdict(engine).items() if key not in (*OF_ALL_ENGINES, "number")}
     address = {} if engine.kind == "fake" else {"url": engine.url}
     return {
-        "entry": address | _changed(own, defaults()["engine"]),
+        "entry": as_written(address | _changed(own, defaults()["engine"])),
         "profile": asdict(engine_profile(engine)) | {"cost_per_hour": engine.cost_per_hour},
         "hardware": engine.profile if is_description(engine.profile) else Path(engine.profile).name,
         "can_stop": engine.can_stop,

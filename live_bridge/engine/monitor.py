@@ -30,6 +30,7 @@ from live_bridge.execution.request import EMBEDDINGS, PATHS, READING, ROUTES, TO
 from live_bridge.http.client import HttpClient
 from live_bridge.http.connecting import AddressGuard
 from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
+from live_bridge.redaction import without_variables
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = logging.getLogger(__name__)
@@ -173,7 +174,7 @@ class EngineMonitor:
         self.progress = StreamProgress()
         self._use(ADAPTERS[kind])
         self._detects = self._is_unknown = kind == "auto"
-        self.error: str | None = None
+        self._error: str | None = None
         self._client, self._clock = client, clock
         self._period_s, self.stale_s = period_s, max_age_s
         self.headers, self._count = headers, count
@@ -212,6 +213,15 @@ class EngineMonitor:
             self.guard = AddressGuard(self._has_fallen_silent)
             self.recheck_api()
             self._use(self.adapter)
+
+    @property
+    def error(self) -> str | None:
+        """What the latest probe has found wrong. /ready shows it to anybody."""
+        return self._error and without_variables(self._error)
+
+    @error.setter
+    def error(self, text: str | None) -> None:
+        self._error = text
 
     @property
     def label(self) -> str:

@@ -82,6 +82,7 @@ def run(args: argparse.Namespace) -> int:
     """Print a line for each check; return 1 if something is wrong. Given only a folder, it takes the settings of its last run."""
     given = serve.overrides(args)
     directory = "."
+    stored: dict[str, Any] = {}
     if args.config is None and given.keys() <= {"data_dir"}:
         data_dir = data_folder(None, given.get("data_dir")).absolute()
         if stored := stored_overrides(data_dir):
@@ -90,7 +91,7 @@ def run(args: argparse.Namespace) -> int:
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
-        owners, chosen = merged_settings(args.config, given), given_keys(args.config, given)
+        owners, chosen = merged_settings(args.config, given, needs_secrets=not stored), given_keys(args.config, given)
         return asyncio.run(examine(completed(owners, chosen, asyncio.run(market_of_network(owners))), chosen))
 
 

@@ -1,7 +1,7 @@
 """Combines settings from files and the command line, and tracks the source of each value."""
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -31,8 +31,9 @@ class Layers:
         """Record the file of a group. Every other source overrides it."""
         self._options[group] = name
 
-    def add_file(self, path: Path) -> None:
-        values = resolve_paths(read_yaml(path), path)
+    def add_file(self, path: Path, prepare: Callable[[Any, str], Any] = lambda values, _source: values) -> None:
+        """`prepare` changes the file's values before their paths are resolved."""
+        values = resolve_paths(prepare(read_yaml(path), str(path)), path)
         self._values = merge(self._values, values)
         for key, _ in flatten(values):
             self.note_source(key, str(path))
@@ -45,7 +46,7 @@ class Layers:
         """Let a single number stand for each entry that is set in the mapping `like`."""
         for key in keys:
             value, entries = self._values[key], self._values[like]
-            if isinstance(value, int | float) and isinstance(entries, dict):
+            if isinstance(value, int | float | str) and isinstance(entries, dict):
                 self._values = self._values | {key: {name: value if entry else None for name, entry in entries.items()}}
 
     def replace_null(self, keys: Iterable[str], value: Any) -> None:

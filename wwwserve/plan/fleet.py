@@ -263,7 +263,7 @@ def from_config(file: Path, folder: Path | None = None) -> Fleet:
     from live_bridge.deployment.setup import node_settings
     from live_bridge.engine.description import describe_engine, describe_settings
 
-    settings = node_settings(file, {})
+    settings = node_settings(file, {}, needs_secrets=False)
     written = read_yaml(file)
     engines: list[Engine] = []
     for listed, entry in zip_longest(settings.per_entry(), written.get("engines") or []):

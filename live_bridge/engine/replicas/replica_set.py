@@ -26,6 +26,7 @@ from live_bridge.engine.states import Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.scheduler.events import EnginePaused
+from live_bridge.variables import as_written
 
 _PROBE_S = 0.25
 """Wall-clock seconds for which a change of addresses waits for probes, so that a new replica can replace an old one at once."""
@@ -375,7 +376,7 @@ class ReplicaSet(Entry):
     def report(self) -> dict[str, Any]:
         return {
             "name": self.label,
-            "url": self.settings.engine.url,
+            "url": as_written(self.settings.engine.url),
             "wanted": self._last_wanted if self._max_replicas and not self.settings.capacity.dry_run else None,
             "running": self._discovery.running,
             "max_replicas": self._max_replicas or None,

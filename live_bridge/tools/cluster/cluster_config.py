@@ -20,10 +20,11 @@ from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
 from live_bridge.http.client import HttpClient
-from live_bridge.redaction import without_secrets
+from live_bridge.redaction import without_secrets, without_variables
 from live_bridge.tools.cluster.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.single_engine import refuse_replica_sets
 from live_bridge.tools.traffic.scenario import Episode, ProviderSpec, simulate
+from live_bridge.variables import Variables, as_written
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider
 from wwwserve.agents.policies.serving_setup import NODE_WORD, OF_LIMITS, PolicyCard, local_market_setup
 from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
@@ -356,8 +357,9 @@ def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
             f"{file}: must be a list with one entry per node, such as `- {{url: URL, profile: FILE}}`, got {entries!r}"
         )
     engines = []
-    for number, entry in enumerate(resolve_paths(entries, file)):
+    for number, written in enumerate(entries):
         place = f"{file}: entry {number}"
+        entry = as_written(resolve_paths(Variables().expand(written, place), file))  # each node reads its secrets itself
         if not isinstance(entry, dict) or "profile" not in entry:
             raise ConfigError(f"{place} must be a mapping with profile, got {entry!r}; `live_bridge calibrate` measures one")
         refuse_replica_sets(f"{place}: url", entry.get("url"))
@@ -367,7 +369,11 @@ def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
 
 
 def _settings_of(engine: dict[str, Any], place: str = "engine") -> EngineSettings:
-    return validate(EngineSettings, defaults()["engine"] | engine, place)
+    variables = Variables()
+    try:
+        return validate(EngineSettings, defaults()["engine"] | variables.expand(engine, place), place)
+    except ConfigError as error:
+        raise ConfigError(without_variables(str(error), variables.used)) from None
 
 
 def policies(text: str) -> list[str]:
