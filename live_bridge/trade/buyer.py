@@ -204,5 +204,5 @@ class Buyer:
 
 
 def _describe(rates: Rates) -> str:
-    fixed = f" plus {rates.fixed:g} per request" if rates.fixed else ""
+    fixed = f" plus {rates.fixed:g} per request" if round(rates.fixed * MICRO) else ""
     return f"{rates.uncached * MILLION:g} credits per million prompt tokens and {rates.output * MILLION:g} for output{fixed}"

@@ -79,12 +79,14 @@ class Seller:
         """
         runner, rates, miss_price = self._runner, Rates(*price.rates), payment.miss_price(self._runner.terms)
         cached = min(price.cached_tokens, offer.prompt_tokens)
+        capped_tokens = _output_covered_by(miss_price, price.job, offer, coverage)
+        if capped_tokens < price.job.tokens.output and runner.config.terms.payment == "asks":
+            rates = Rates(*map(max, rates, (0.0, *price.job.token_costs)))  # no markup was trained on sales beyond the cap
         if coverage.is_per_token:
             rates = per_token(rates, Usage(offer.prompt_tokens, cached, min(offer.forecast_tokens, offer.max_tokens)))
         elif not offer.has_deadline:
             rates = _lowered_to_limit(rates, price.job, miss_price)
         rates, owners = self._with_owners_prices(rates, contexts)
-        capped_tokens = _output_covered_by(miss_price, price.job, offer, coverage)
         is_capped = (
             not coverage.is_per_token
             and not is_uncapped(rates, miss_price, has_deadline=offer.has_deadline)

@@ -146,6 +146,13 @@ def test_the_cap_must_cover_the_forecast_and_a_long_answer_but_no_generous_limit
     assert (ask.max_micro == 2_000_000) == is_capped
 
 
+@pytest.mark.parametrize(("forecast", "rate"), [(50, 1e-4), (5000, 1e-3)])
+def test_a_markup_below_one_applies_only_to_requests_whose_cost_the_cap_covers(forecast, rate):
+    offer = OFFER._replace(forecast_tokens=forecast, max_tokens=5000, has_deadline=False)
+    price = replace(price_of(offer), job=price_of(offer, RATES._replace(output=2e-3)).job)
+    assert seller_with()[0].ask("ann", offer, Coverage(), {"m": 0}, price).rates.output == rate
+
+
 def test_the_cap_must_cover_the_tokens_of_dense_text():
     offer, rates = OFFER._replace(prompt_tokens=10_000), RATES._replace(uncached=3e-4)
     assert ask_of(seller_with()[0], offer, rates, dense_bytes=40_000).max_micro > 2_000_000
