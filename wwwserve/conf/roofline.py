@@ -47,6 +47,10 @@ class Gpu:
         """VLLM's default for max_num_seqs: higher from 70 GiB, except on the A100."""
         return 1024 if self.batched_tokens > 2048 else 256
 
+    def price_of(self, count: int) -> float:
+        """Dollars per hour."""
+        return round(self.cost_per_hour * count, 2)
+
 
 GPUS = {
     "a10g": Gpu(22.1, 600, 0.85, 70, 0.8, 8, 1.0, has_fp8=False, is_estimate=True),
@@ -276,7 +280,7 @@ def derive_profile(description: str, parallel: Parallelism | None = None) -> dic
         "max_num_batched_tokens": options.max_num_batched_tokens or gpu.batched_tokens,
         "quality": 0.0,
         "async_scheduling": 1,
-        "cost_per_hour": round(gpu.cost_per_hour * options.tp, 2),
+        "cost_per_hour": gpu.price_of(options.tp),
         "start_s": 47.0 if options.tp == 1 else 98.0,  # as in conf/serving
         "provenance": "roofline",
         "error": 0.4 if gpu.is_estimate or options.tp > 1 or is_unusual else 0.25,
