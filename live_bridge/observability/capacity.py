@@ -10,7 +10,8 @@ from wwwserve.market.autoscaler import demand, state
 def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetState], fallback: str | None) -> list[dict[str, Any]]:
     """Return a row for the market's reserve, and one for the floor of each fleet. The unit is the goodput of an average engine."""
     rows = []
-    if provider := next((engine for engine in engines if engine.node.target and engine.node.market_engines), None):
+    surveying = (engine for engine in engines if not engine.node.down)  # a paused or dead one keeps outdated figures
+    if provider := next((engine for engine in surveying if engine.node.target and engine.node.market_engines), None):
         node = provider.node
         shares = [tps / node.total_tps for tps in (node.load_tps, node.required_tps, node.running_tps)]
         rule = provider.reserve_rule

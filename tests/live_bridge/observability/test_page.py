@@ -148,7 +148,7 @@ def test_tiles_say_what_the_snapshot_says(browser):
             ["GPUs running", "2 or more", "1 of 2 here, at 1 of 1 peers", "the market, now"],
             ["Requests in time", "75%", "30 of 40, 2 failed", f"this node\u2019s users, {since}"],
             ["Net earnings", "-0.04 credits", "its wealth is now 80 in credit and 20 in stake", f"this node, {since}"],
-            ["Latency, median / p95", "3.2 s / 48 s", "mean 9.5 s", "this node\u2019s users, last 5 min"],
+            ["Median latency", "3.2 s", "p95 48 s\nmean 9.5 s", "this node\u2019s users, last 5 min"],
             ["In flight", "5", "2 queued", "this node, now"],
             ["Delegated", "25%", "7 served for peers", f"this node, {since}"],
         ]
@@ -161,9 +161,9 @@ def test_tiles_say_what_the_snapshot_says(browser):
 
 def test_attainment_reads_as_met_only_if_it_is(browser):
     cases = [
-        (209 / 210, 0.999, "99.5% / target 99.9% missed"),
-        (0.9865, 0.99, "98.6% / target 99% missed"),
-        (0.99999, 1.0, "99.9% / target 100% missed"),
+        (209 / 210, 0.999, "99.5% / target 99.9%"),
+        (0.9865, 0.99, "98.6% / target 99%"),
+        (0.99999, 1.0, "99.9% / target 100%"),
         (0.99662, 0.9966, "99.66% / target 99.66%"),
         (0.57, 0.57, "57% / target 57%"),
         (199 / 200, None, "99.5%"),
@@ -174,6 +174,7 @@ def test_attainment_reads_as_met_only_if_it_is(browser):
             snapshot = small(attainment=attainment, me=small()["me"] | {"target": target and {"attainment": target}})
             await page.evaluate("(snapshot) => receive(undefined, snapshot)", snapshot)
             assert await page.text_content(".tile:has(.meter) .value") == text
+            assert await page.locator(".tile.missed").count() == (attainment < (target or 0))
         assert await page.evaluate("[0, 0.001, 0.995, 1].map(share)") == ["0%", "<1%", ">99%", "100%"]
 
     look(browser, scene, small())
@@ -256,7 +257,7 @@ def test_long_latencies_and_large_sums_fit_their_tiles(browser):
     )
 
     async def scene(page, feed, address):
-        assert (await page.locator(".tile .value").all_text_contents())[4] == "182 s / 993 s"
+        assert (await page.locator(".tile .value").all_text_contents())[4] == "182 s"
         for width, height in ((1300, 800), (1280, 800), (390, 844)):
             await page.set_viewport_size({"width": width, "height": height})
             wide = "[...document.querySelectorAll('.tile .value')].filter((one) => one.scrollWidth > one.clientWidth)"
@@ -931,8 +932,8 @@ async def enter_key(page, key):
 def test_the_key_is_asked_for_once_stays_out_of_urls_and_is_asked_for_again_after_its_revocation(browser, tmp_path):
     runner, program = browser
     keys = tmp_path / "keys"
-    line = f"{hashlib.sha256(b'sesame').hexdigest()} ann 0"
-    keys.write_text(f"{line}\n")
+    line = f"{hashlib.sha256(b'sesame').hexdigest()} ann -"
+    keys.write_text(f"{line} -\n")
     hold, urls = asyncio.Event(), []
 
     async def scene():
