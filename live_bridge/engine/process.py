@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
 
-from live_bridge.config import EngineSettings, engine_profile
+from live_bridge.config import EngineSettings, engine_profile, is_loopback
 from live_bridge.engine.log_files import first_error, last_lines, open_log
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.vllm_args import option_text
@@ -69,7 +69,13 @@ def command(python: str, model: str, url: str, words: Sequence[str]) -> list[str
 
 def paced_command(python: str, pace: Pace, url: str, args: Sequence[str]) -> list[str]:
     """Return the command that serves paced vLLM at `url`; errors as in `command`."""
-    return [*_paced_program(python), pace.to_json(), *_address(url, args), *args]
+    args = [*_address(url, args), *args]
+    if not is_loopback(host := option_text(args, "--host")):
+        raise LaunchError(
+            f"engine.url: paced vLLM must listen on a loopback address, since no key guards its routes of sleep mode, got {host}; "
+            "use 127.0.0.1, and let other hosts call the node"
+        )
+    return [*_paced_program(python), pace.to_json(), *args]
 
 
 def check_paced(python: str) -> str:
@@ -109,16 +115,17 @@ def _interpreter(python: str) -> str:
 
 
 def _address(url: str, args: Sequence[str]) -> list[str]:
-    """Return vLLM's arguments for `url`, and warn if the owner's `args` override them."""
+    """Return vLLM's arguments for `url`. The owner's `args` may override the host, as with 0.0.0.0, but not the port."""
     parts = urlsplit(url)
     if parts.scheme != "http" or not parts.hostname or parts.path not in {"", "/"}:
         raise LaunchError(f"engine.url: must be http://HOST:PORT of this machine to launch an engine there, got {url}")
     host = parts.hostname
     port = str(parts.port or 80)
-    for flag, value in (("--host", host), ("--port", port)):
-        given = option_text([flag, value, *args], flag)
-        if given and given != value:
-            warn_once(f"vLLM's arguments: {flag} {given} overrides {url}, at which the node calls it; change engine.url instead")
+    if (given := option_text(["--port", port, *args], "--port")) not in ("", port):
+        rule = f"--port must be that of {url}, to which the node sends prompts, got {given}"
+        raise LaunchError(f"vLLM's arguments: {rule}; remove it, and set the port in engine.url")
+    if (given := option_text(["--host", host, *args], "--host")) not in ("", host):
+        warn_once(f"vLLM's arguments: --host {given} overrides {url}, at which the node calls it; change engine.url instead")
     return [*_required("--host", host, args), *_required("--port", port, args)]
 
 

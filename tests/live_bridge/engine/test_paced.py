@@ -47,12 +47,28 @@ def test_the_settings_reach_the_engine() -> None:
     assert (pace.profile.max_num_seqs, pace.slowdown, pace.noise) == (7, 1.3, 0.1)
 
 
-@pytest.mark.parametrize("engine", [{"engine.kind": "paced"}, {"engine.launch_model": "m"}])
-@pytest.mark.parametrize(("args", "warns"), [(["--port", 8001], True), (["--host=0.0.0.0"], True), (["--port=8000"], False)])
-def test_arguments_that_override_the_url_warn(engine, args, warns, caplog) -> None:
+def launched(**engine: Any) -> list[str]:
+    return launch_args(node_settings(None, {"engine": {"python": sys.executable} | engine}).engine)
+
+
+@pytest.mark.parametrize(("args", "warns"), [(["--host=0.0.0.0"], True), (["--port=8000"], False)])
+def test_a_host_that_overrides_the_url_warns(args, warns, caplog) -> None:
     warn_once.cache_clear()
-    launch_args(node_settings(None, {**engine, "engine.python": sys.executable, "engine.launch_args": args}).engine)
+    launched(launch_model="m", launch_args=args)
     assert ("engine.url" in caplog.text) == warns
+
+
+@pytest.mark.parametrize(
+    "engine",
+    [
+        {"launch_model": "m", "launch_args": ["--port", 8001]},
+        {"kind": "paced", "launch_args": ["--host=0.0.0.0"]},
+        {"kind": "paced", "url": "http://10.0.0.7:8000"},
+    ],
+)
+def test_another_port_and_a_paced_engine_on_the_network_are_refused(engine) -> None:
+    with pytest.raises(LaunchError, match=r"engine\.url"):
+        launched(**engine)
 
 
 @pytest.mark.parametrize("given", [{"engine.kind": "paced", "engine.launch_model": "m"}, {"engine.paced_slowdown": 1.3}])
