@@ -59,7 +59,7 @@ CHANGES = {
         "released",
     ),
     "name": ({"engine": {"name": "renamed", "launch_args": ["--unused"]}}, "fleet", "released"),
-    "no key": ({"engine": {"api_key_file": None}}, "fleet", "released"),
+    "no key": ({"engine": {"api_key_file": None}, "api": {"keys_file": None}}, "fleet", "released"),
     "address": ({"engine": {"url": "OTHER", "start_command": [], "stop_command": []}}, "router", "serving"),
     "replica": ({"engine": {"replicas": ["OTHER"]}}, "fleet", "released"),
     "replica set": ({"engine": {"url": "dns+OTHER", "start_command": [], "stop_command": []} | SCALED}, "fleet", "released"),
