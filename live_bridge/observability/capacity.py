@@ -5,6 +5,13 @@ from typing import Any
 
 from live_bridge.scheduler.engines import OwnEngine
 from wwwserve.market.autoscaler import demand, state
+from wwwserve.market.membership import ALIVE, Member, serves
+from wwwserve.market.protocol import STANDSTILL_S
+
+
+def has_engine(row: Member) -> bool:
+    """Whether a row describes an engine. That of a paused or dead one has a full cache and an endless wait, to repel requests."""
+    return bool(row.capacity_tps > 0.0 and row.pace_s < STANDSTILL_S)
 
 
 def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetState], fallback: str | None) -> list[dict[str, Any]]:
@@ -15,7 +22,9 @@ def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetSt
         node = provider.node
         shares = [tps / node.total_tps for tps in (node.load_tps, node.required_tps, node.running_tps)]
         rule = provider.reserve_rule
-        rows.append({"scope": "market", "rule": rule, "note": fallback} | _in_engines([provider], node.market_engines, shares))
+        rivals = [row for row in provider.world.row[1:] if row.status == ALIVE and serves(row.model, node.model)]
+        count = max(node.market_engines - sum(not has_engine(row) for row in rivals), 1)  # paused ones add no goodput
+        rows.append({"scope": "market", "rule": rule, "note": fallback} | _in_engines([provider], count, shares))
     for fleet in filter(state.has_floor, fleets):
         members = [engine for engine in engines if engine.index in fleet.members]
         shares = [fleet.demand.load, min(max(demand.floor(fleet), 0.0), 1.0), demand.committed_share(fleet)]

@@ -10,9 +10,11 @@ from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.peers.directory import PeerRecord, sign, write
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import PolicyDecision
+from live_bridge.tables import attainment_text
 from tests.live_bridge.observability.helpers import Scene
 from tests.live_bridge.schedulers import CREDIT, NEVER, PATIENT, PEERS, STAKE, news
 from wwwserve.market import membership
+from wwwserve.market.protocol import STANDSTILL_S
 
 ANN = Identity(b"a" * 32)
 SLO_S = 200.0
@@ -232,3 +234,18 @@ async def test_a_provider_shows_its_reward_and_which_peers_have_released_their_g
     snapshot = scene.node_status.snapshot()
     assert snapshot["me"]["reward"] == pytest.approx(3 - 1 + 0.5 - 400 * 0.01)
     assert [node["id"] for node in snapshot["nodes"] if node["released"]] == ["cas"]
+
+
+def test_a_peer_without_a_serving_engine_is_off_and_empty() -> None:
+    scene = Scene()
+    row = scene.runner.scheduler.world.row[scene.runner.scheduler.peers.index_of("ann")]
+    row.pace_s = STANDSTILL_S
+    row.usage = 1.0
+    nodes = {node["id"]: node for node in scene.node_status.snapshot()["nodes"]}
+    assert nodes["ann"].items() >= {"released": True, "usage": 0.0, "wait_s": None}.items()
+    assert not nodes["ben"]["released"]
+
+
+@pytest.mark.parametrize(("share", "text"), [(0.9996, "99.9%"), (0.9899, "98.9%"), (0.57, "57.0%"), (1.0, "100.0%")])
+def test_tables_round_attainment_down(share: float, text: str) -> None:
+    assert attainment_text(share) == text
