@@ -36,12 +36,12 @@ EVENT_HEADERS: Headers = [
 class _Viewer:
     """The queue of one browser."""
 
-    __slots__ = ("news", "over", "waiting")
+    __slots__ = ("gets_bye", "news", "over", "waiting")
 
     def __init__(self) -> None:
         self.waiting: deque[bytes] = deque(maxlen=HELD)
         self.news = asyncio.Event()
-        self.over = False
+        self.over = self.gets_bye = False
 
     def offer(self, event: bytes) -> None:
         self.waiting.append(event)
@@ -131,7 +131,7 @@ class DashboardStream:
             await response.write(self._words)
             while (event := await viewer.next()) is not None:
                 await response.write(event)
-            if self._closed:
+            if viewer.gets_bye:
                 await response.write(BYE)
             response.end()
         finally:
@@ -146,6 +146,8 @@ class DashboardStream:
     def close(self) -> None:
         """End every stream after its queued events: the node is shutting down."""
         self._closed = True
+        for viewer in self._viewers:
+            viewer.gets_bye = True
         self.disconnect()
 
 
