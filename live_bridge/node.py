@@ -101,6 +101,7 @@ class Node:
         self.sockets: list[socket.socket] = []  # that listen for clients across such a restart
         self.ready = False
         self.api_keys: ApiKeys | None = None
+        self._day = time.time() // DAY_S
         self._cleanup = AsyncExitStack()
         self.metrics = NodeMetrics()
         self.clock = Clock(settings.time_scale)
@@ -428,6 +429,9 @@ class Node:
             self.dashboard.disconnect()  # each browser shows its key again
 
     async def _watch_keys(self) -> None:
+        if self.api_keys is not None and self._day != (day := time.time() // DAY_S):  # keys expire with a day
+            self._day = day
+            self.dashboard.disconnect()
         try:
             self._read_keys()
         except ApiKeysError as error:

@@ -11,6 +11,7 @@ import yaml
 
 from live_bridge.config import (
     DESCRIPTION_FILE,
+    LEFT_FILE,
     MET_FILE,
     NETWORK_FILE,
     QUOTES_MARK,
@@ -20,7 +21,7 @@ from live_bridge.config import (
     is_pool,
     load_terms,
 )
-from live_bridge.ledger.own_ledger import KEY, fits_terms, has_other_accounts
+from live_bridge.ledger.own_ledger import KEY, fits_terms, has_other_accounts, summary_of
 from live_bridge.private_files import write_private
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice, PolicyCard
 from wwwserve.agents.policies.training_terms import read_terms, shipped_name
@@ -80,8 +81,9 @@ def _ways_out(card: PolicyCard | None, stored: MarketChoice) -> str:
 def _is_in_network(settings: NodeSettings) -> bool:
     """Whether others count on the terms of this folder."""
     folder = Path(settings.data_dir)
-    has_peers = any(os.access(folder / name, os.F_OK) for name in (NETWORK_FILE, MET_FILE))
-    return bool(has_peers or settings.join or settings.ledger.url) or has_other_accounts(settings)
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        return not os.access(folder / LEFT_FILE, os.F_OK)
+    return bool(os.access(folder / MET_FILE, os.F_OK) or settings.ledger.url) or has_other_accounts(settings)
 
 
 def _stored_market(settings: NodeSettings) -> MarketChoice | None:
@@ -89,11 +91,47 @@ def _stored_market(settings: NodeSettings) -> MarketChoice | None:
     if os.access(folder / NETWORK_FILE, os.F_OK):
         return MarketChoice(str(folder / TERMS_FILE), "invite")
     if os.access(folder / TERMS_FILE, os.F_OK):
-        return MarketChoice(_name_of(folder / TERMS_FILE), "folder")
-    if os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
-        return MarketChoice(_name_of(folder / TRAINED_TERMS_FILE), "last run")
-    former = _market_before_terms_file(settings)
-    return MarketChoice(former, "folder") if former else None
+        stored = MarketChoice(_name_of(folder / TERMS_FILE), "folder")
+    elif os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
+        stored = MarketChoice(_name_of(folder / TRAINED_TERMS_FILE), "last run")
+    else:
+        former = _market_before_terms_file(settings)
+        return MarketChoice(former, "folder") if former else None
+    if settings.join or settings.ledger.url or not has_other_accounts(settings):
+        return stored
+    return stored._replace(name=_market_of_own_ledger(folder, stored.name))
+
+
+def _market_of_own_ledger(folder: Path, last: str, default: str = "quotes") -> str:
+    """Return the `last` market, unless it was that of another network, and a shipped one fits the folder's ledger instead."""
+    terms = read_terms(last)
+    if is_pool(terms) or fits_terms(folder, terms):
+        return last
+    return next((name for name in (default, OPEN.market, "elastic", "wwwserve") if fits_terms(folder, load_terms(name))), last)
+
+
+def has_joined_by_url(settings: NodeSettings) -> bool:
+    """Whether the node has met peers in the network that `join` names."""
+    folder = Path(settings.data_dir)
+    try:
+        peers = (folder / MET_FILE).read_text(encoding="ascii").split()
+    except (OSError, ValueError):
+        return False
+    return not {*peers, *(last_settings(folder) or {}).get("join", ())}.isdisjoint(settings.join_urls)
+
+
+def check_nothing_is_owed(settings: NodeSettings) -> None:
+    """Refuse a first join that would leave the debts in the folder's own ledger behind. Raises ConfigError."""
+    folder = Path(settings.data_dir)
+    if not settings.join or os.access(folder / NETWORK_FILE, os.F_OK) or has_joined_by_url(settings):
+        return
+    last_join = (last_settings(folder) or {}).get("join")
+    summary = None if last_join else summary_of(folder)
+    if summary and summary.has_debts:
+        raise ConfigError(
+            f"join: {folder} runs the ledger of another network, in which credit is owed; "
+            f"use a new data_dir, or first pay what `live_bridge ledger settle` shows"
+        )
 
 
 def _name_of(file: Path) -> str:
@@ -132,13 +170,10 @@ def _market_before_terms_file(settings: NodeSettings) -> str | None:
         return default if is_before_quotes else None
     market: str = default if last is None else last.get("market", "quotes")
     try:
-        terms = read_terms(market)
+        read_terms(market)
     except ConfigError as error:
         if is_guest or fits_terms(folder, load_terms(default)):
             return default
         text = f"market: {folder} last ran with market={market}, which cannot be read ({error}); restore it, or set `market`"
         raise ConfigError(text) from None
-    if (is_guest and last is not None) or is_pool(terms) or fits_terms(folder, terms):
-        return market
-    of_ledger = (name for name in (default, OPEN.market, "elastic", "wwwserve") if fits_terms(folder, load_terms(name)))
-    return next(of_ledger, market)
+    return market if is_guest and last is not None else _market_of_own_ledger(folder, market, default)

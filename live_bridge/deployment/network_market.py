@@ -2,15 +2,14 @@
 
 import asyncio
 from contextlib import suppress
-from pathlib import Path
 
 from live_bridge.config import NodeSettings
-from live_bridge.deployment.market import last_settings
+from live_bridge.deployment.market import has_joined_by_url
 from live_bridge.errors import UserError
 from live_bridge.factory import authorities
 from live_bridge.http.client import HttpClient
 from live_bridge.peers.client import AddressPolicy
-from live_bridge.peers.gossip import fetch_all_peer_info, load_known_peers
+from live_bridge.peers.gossip import fetch_all_peer_info
 from live_bridge.peers.mismatches import shipped_market_in
 
 _ASKING_S = 5.0
@@ -22,11 +21,8 @@ async def market_of_network(settings: NodeSettings) -> str | None:
 
     The answer is not verified, so only the terms of a shipped market count, and a later answer changes nothing.
     """
-    if settings.market or not settings.join_urls:
-        return None
-    folder, urls = Path(settings.data_dir), settings.join_urls
-    peers = load_known_peers(folder)
-    if peers and not {*peers, *(last_settings(folder) or {}).get("join", ())}.isdisjoint(urls):
+    urls = settings.join_urls
+    if settings.market or not urls or has_joined_by_url(settings):
         return None
     guard = AddressPolicy(settings.peers.allowed_networks, len(urls), _ASKING_S)
     for url in urls:

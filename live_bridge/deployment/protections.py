@@ -6,7 +6,7 @@ from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
 
-from live_bridge.config import PROTECTIONS_FILE, NodeSettings, defaults
+from live_bridge.config import NETWORK_FILE, PROTECTIONS_FILE, NodeSettings, defaults
 from live_bridge.deployment.market import last_settings
 from live_bridge.errors import SettingsError
 from live_bridge.private_files import write_private
@@ -73,7 +73,8 @@ def record_protections(settings: NodeSettings, given: Container[str]) -> None:
     recorded = _recorded(folder)
     kept = {key for key in recorded & PROTECTIONS.keys() if key not in given}
     agreed = {name for name in _openings(settings) if _KEYS in given or name in recorded}
-    keys = in_force(settings) | kept | agreed
+    has_joined = (folder / NETWORK_FILE).exists()  # an invite that has not been redeemed protects nothing
+    keys = in_force(settings) - (set() if has_joined else {_INVITE}) | kept | agreed
     if keys != recorded or (keys and not (folder / PROTECTIONS_FILE).exists()):
         write_private(folder / PROTECTIONS_FILE, "".join(f"{key}\n" for key in sorted(keys)))
 

@@ -15,11 +15,14 @@ FILE, KEY = "ledger.sqlite", "ledger.key"
 """Files in a node's data folder. The ledger's key differs from the node's."""
 NEW_KEY = "ledger.key.new"
 """The key until the ledger has its first entry: a start that fails before that can be repeated."""
+_DEBTS = "SELECT 1 FROM accounts WHERE credit_micro + stake_micro + unbonding_micro + escrow_micro != ? LIMIT 1"
 
 
 class Summary(NamedTuple):
     genesis: Genesis
     accounts: set[str]  # at most two of them
+    has_debts: bool  # an account has more or less than it began with
+    has_trades: bool
 
 
 def summary_of(folder: Path) -> Summary | None:
@@ -27,7 +30,10 @@ def summary_of(folder: Path) -> Summary | None:
     try:
         with closing(sqlite3.connect(f"{(folder / FILE).absolute().as_uri()}?mode=ro", uri=True)) as database:
             genesis = read_genesis(database.execute("SELECT body FROM journal WHERE place = 0").fetchone()[0])
-            return Summary(genesis, {account for (account,) in database.execute("SELECT account FROM accounts LIMIT 2")})
+            accounts = {account for (account,) in database.execute("SELECT account FROM accounts LIMIT 2")}
+            debts = database.execute(_DEBTS, [genesis.initial_credit_micro + genesis.initial_stake_micro]).fetchone()
+            trades = database.execute("SELECT 1 FROM holds LIMIT 1").fetchone()
+            return Summary(genesis, accounts, debts is not None, trades is not None)
     except (sqlite3.Error, ChainError, TypeError):
         return None
 
@@ -48,7 +54,7 @@ def fits_terms(folder: Path, terms: MarketConfig) -> bool:
 
 
 def has_other_accounts(settings: NodeSettings) -> bool:
-    """Return whether anybody may owe or be owed credit in the folder's own ledger. One that cannot be read counts."""
+    """Return whether a peer has an account in the folder's own ledger. One that cannot be read counts."""
     folder = Path(settings.data_dir)
     if not any(os.access(folder / name, os.F_OK) for name in (KEY, NEW_KEY)) or settings.ledger.storage == "memory":
         return False

@@ -1,4 +1,4 @@
-"""Moves a ledger that no peer has used out of the way of other terms."""
+"""Moves a ledger in which nobody has traded out of the way of other terms."""
 
 import logging
 import sqlite3
@@ -16,13 +16,17 @@ _LOG = logging.getLogger(__name__)
 
 
 def make_way_for_settings(settings: NodeSettings) -> None:
-    """Move an unshared ledger aside if the settings need another one.
+    """Move a ledger aside if the settings need another one, and nobody has traded.
+
+    Once peers have accounts, only the setting `market` does that.
 
     errors   SettingsError if another process has it open
     """
     folder = Path(settings.data_dir)
     summary = summary_of(folder) if settings.ledger.storage == "sqlite" else None
-    if summary is None or not any((folder / name).exists() for name in (KEY, NEW_KEY)) or has_other_accounts(settings):
+    if summary is None or not any((folder / name).exists() for name in (KEY, NEW_KEY)):
+        return
+    if has_other_accounts(settings) and (summary.has_debts or summary.has_trades or not _is_market_given(settings)):
         return
     rate = SignedRate.load(folder) if settings.is_derived("ledger.credits_per_unit") else None
     has_rate = rate is None or rate.credits_per_unit == settings.ledger.credits_per_unit
@@ -34,7 +38,11 @@ def make_way_for_settings(settings: NodeSettings) -> None:
         (folder / KEY).rename(folder / NEW_KEY)  # so that a start after a crash in these lines goes on from here
     rename_ledger(folder / FILE, archive / FILE)
     (folder / NEW_KEY).rename(archive / KEY)
-    _LOG.info("a new ledger begins with the new terms; the former one, which no peer has used, is in %s", archive)
+    _LOG.info("a new ledger begins with the new terms; the former one, in which nobody has traded, is in %s", archive)
+
+
+def _is_market_given(settings: NodeSettings) -> bool:
+    return settings.setup is not None and settings.setup.market.source == "given"
 
 
 def _check_is_closed(file: Path) -> None:

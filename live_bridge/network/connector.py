@@ -277,6 +277,7 @@ class NetworkConnector:
             self._absent = []
             forget_peers(self._node)
         if self.future_wallet.done():
+            self.membership.is_closed = self._is_closed
             self.delegation_server.seller.limits = settings.trade
             self.judge_server.configure(settings.duels)
             if self.cashier:

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
+from live_bridge.config import LEFT_FILE, NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.factory import ledger_error, prepare_data_dir
 from live_bridge.identity import KEY_BYTES, Identity, load
@@ -23,7 +23,7 @@ from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.ledger.store import StoreError
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
-from live_bridge.network.leaving import LEFT_FILE, archive_network, has_left
+from live_bridge.network.leaving import archive_network, has_left
 from live_bridge.network.mesh import locate
 from live_bridge.network.retry import MAX_BACKOFF_S
 from live_bridge.network.roster import NEWER_TERMS, Grant, Member, Roster

@@ -4,7 +4,7 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import mkdtemp
 
-from live_bridge.config import NETWORK_FILE, TERMS_FILE
+from live_bridge.config import LEFT_FILE, NETWORK_FILE, TERMS_FILE
 from live_bridge.errors import UserError
 from live_bridge.ledger import own_ledger, rate
 from live_bridge.ledger.chain import Genesis, genesis_entry, read_genesis
@@ -14,8 +14,6 @@ from live_bridge.ledger.transactions import Settle
 from live_bridge.network.roster import FILE, Roster
 from live_bridge.private_files import write_private
 from live_bridge.trade import books
-
-LEFT_FILE = "left"
 
 
 def has_left(data_dir: Path) -> bool:

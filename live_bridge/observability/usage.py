@@ -12,7 +12,7 @@ from live_bridge.control import add_node_arguments
 from live_bridge.errors import UserError
 from live_bridge.http.types import HttpError
 from live_bridge.stored_settings import command_settings
-from live_bridge.tables import print_table, printable
+from live_bridge.tables import attainment_text, print_table, printable
 
 MOST_BYTES = 64 << 20
 HEAD = ("key", "model", "requests", "in time", "by peers", "prompt tokens", "answer tokens")
@@ -62,7 +62,7 @@ def table(metrics: str) -> list[tuple[str, ...]]:
     rows = []
     for (key, model), used in sorted(found.items(), key=lambda item: -item[1]["prompt"] - item[1]["completion"]):
         ended = used["attained"] + used["missed"]
-        in_time = f"{used['attained'] / ended:.1%}" if ended else "-"
+        in_time = attainment_text(used["attained"] / ended) if ended else "-"
         counts = used["self"] + used["peer"], in_time, used["peer"], used["prompt"], used["completion"]
         rows.append((key or "-", model, *map(str, counts)))
     return rows

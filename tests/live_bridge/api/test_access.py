@@ -46,7 +46,7 @@ async def test_only_a_key_learns_from_ready_why_an_engine_is_down(tmp_path):
         one.node.router._can_serve = lambda: False
         for headers, is_told in ([], False), ([(b"x-api-key", b"ample")], True):
             with await one.client.request("GET", f"{one.url}/ready", headers) as reply:
-                assert (reply.status, b"does not answer" in await reply.body(1000)) == (503, is_told)
+                assert (reply.status, b"the engine cannot" in await reply.body(1000)) == (503, is_told)
 
 
 def test_an_owners_key_expires_and_fits_one_node():
@@ -80,11 +80,21 @@ async def test_a_command_shows_keys_only_to_the_server_that_they_are_for(tmp_pat
 
 async def test_a_node_with_keys_takes_no_peers_that_its_owner_has_not_asked_for(tmp_path):
     async with site(tmp_path / "owner", **LONE) as owner:
-        for path in "/peer/v1/info", "/ledger/v1/accounts":
-            assert await get(owner, path, b"ample") == 403
+        assert await get(owner, "/peer/v1/info", b"ample") == await get(owner, "/ledger/v1/transactions", method="POST") == 403
+        assert [await get(owner, "/ledger/v1/accounts", key) for key in (None, b"ample")] == [401, 200]
         async with site(tmp_path / "colleague", join=[owner.url]) as colleague:
             assert "serves clients only" in json.dumps(colleague.node.node_status.problems.report())
             assert not owner.node.runner.view.peers_alive()
+
+
+async def test_a_node_that_closes_does_not_call_its_former_peers_again(tmp_path):
+    async with site(tmp_path / "owner") as owner, site(tmp_path / "colleague", join=[owner.url]) as colleague:
+        await until(owner.node.runner.view.peers_alive)
+        closed = merged_settings(None, {"data_dir": str(tmp_path), "api.keys_file": "keys"})
+        owner.node.router.set_access(closed, owner.node.api_keys)
+        owner.node.connector.configure(closed)
+        assert not await owner.node.membership.exchange(colleague.node.identity.id)
+        assert not owner.node.directory.models_of(colleague.node.identity.id)
 
 
 @pytest.mark.parametrize(

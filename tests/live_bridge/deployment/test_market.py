@@ -9,13 +9,15 @@ from dataclasses import asdict, replace
 import pytest
 import yaml
 
-from live_bridge.config import DESCRIPTION_FILE, NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, merged_settings
+from live_bridge.config import DESCRIPTION_FILE, LEFT_FILE, NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, merged_settings
+from live_bridge.deployment.market import check_nothing_is_owed, store_market
 from live_bridge.deployment.network_market import market_of_network
 from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.own_ledger import KEY, NEW_KEY
 from live_bridge.ledger.replacement import make_way_for_settings
+from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.network.joining import enrol
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.api.sites import site, until
@@ -134,9 +136,25 @@ async def test_a_network_keeps_its_terms_and_refuses_a_policy_of_another_game(tm
     with pytest.raises(ConfigError, match=r"ppo_waves was trained in market=open, and cannot play in market=quotes"):
         settings_in(tmp_path / "first", {"policy": "ppo_waves"})
     assert settings_in(tmp_path / "first", {"policy": "ppo_waves", "capacity.as_trained": False}).market == "quotes"
-    with pytest.raises(SettingsError, match="was created with"):
-        await run_once(tmp_path / "first", market="open")
     async with running(tmp_path / "first") as first:
+        assert (first.node.settings.market, first.node.genesis) == ("quotes", genesis)
+    async with running(tmp_path / "first", market="open") as first:  # nobody has traded
+        assert first.node.genesis != genesis
+
+
+async def test_a_folder_in_whose_ledger_credit_is_owed_takes_no_other_market_or_network(tmp_path):
+    folder = tmp_path / "first"
+    async with running(folder, market="quotes") as first, running(tmp_path / "second", market="quotes", join=[first.url]) as second:
+        genesis = first.node.genesis
+        order = TransactionSigner(second.node.identity, genesis.domain).write(Pay(first.node.identity.id, 10**6))
+        assert (await first.node.ledger.ledger.submit(order)).accepted
+    with pytest.raises(SettingsError, match="was created with"):
+        await run_once(folder, market="open")
+    for join in "http://127.0.0.1:1", "wws1_a":
+        with pytest.raises(ConfigError, match="in which credit is owed"):
+            check_nothing_is_owed(merged_settings(None, {"data_dir": str(folder), "join": [join]}))
+    store_market(settings_in(folder, {"market": "open"}), load_terms("open"))  # as after a visit to another network
+    async with running(folder) as first:
         assert (first.node.settings.market, first.node.genesis) == ("quotes", genesis)
 
 
@@ -146,6 +164,8 @@ def test_a_member_whose_policy_cannot_play_is_sent_to_the_keeper(tmp_path):
     assert load_terms(settings_in(tmp_path, {"policy": "ppo_general"}).market) == load_terms("pool")
     with pytest.raises(ConfigError, match="members amend open"):
         settings_in(tmp_path, {"policy": "ppo_router"})
+    (tmp_path / LEFT_FILE).touch()
+    assert settings_in(tmp_path, {"policy": "ppo_router"}).market == "open"
 
 
 @pytest.mark.parametrize("market", ["quotes", "pool", "open", "fine-prices"])
@@ -165,9 +185,11 @@ async def test_a_peer_cannot_dictate_terms_or_change_them_later(tmp_path):
         assert await market_of_network(merged_settings(None, {"data_dir": str(tmp_path), "join": [pool.url]})) is None
 
 
-async def test_a_network_that_does_not_answer_leaves_the_choice_to_the_folder(tmp_path):
+async def test_a_network_that_does_not_answer_leaves_the_choice_to_the_policy(tmp_path):
     given = {"data_dir": str(tmp_path), "join": [f"http://127.0.0.1:{reserve_ports(1)[0]}"]}
+    await run_once(tmp_path)
     assert await market_of_network(merged_settings(None, given)) is None
+    assert node_settings(None, given | {"policy": "ppo_general"}).market == "quotes"
 
 
 async def test_a_node_that_has_taken_the_market_of_its_network_can_reload(tmp_path):

@@ -40,7 +40,7 @@ def describe(folder, given):
 
 @pytest.mark.parametrize(
     ("key", "value"),
-    [("api.keys_file", "users"), ("tls.cert_file", "node.pem"), ("trade.budget_per_day", 0), ("join", ["wws1_a"])],
+    [("api.keys_file", "users"), ("tls.cert_file", "node.pem"), ("trade.budget_per_day", 0)],
 )
 def test_a_protection_lasts_until_it_is_lifted_by_name(tmp_path, key, value):
     protected, plain = settings_in(tmp_path, {key: value}), settings_in(tmp_path)
@@ -52,6 +52,17 @@ def test_a_protection_lasts_until_it_is_lifted_by_name(tmp_path, key, value):
     check_protections(plain, {key})
     record_protections(plain, {key})
     check_protections(plain, ())
+
+
+def test_an_invite_counts_as_a_protection_once_it_is_redeemed(tmp_path):
+    invited = settings_in(tmp_path, {"join": ["wws1_a"]})
+    record_protections(invited, {"join"})
+    check_protections(settings_in(tmp_path), ())
+    (tmp_path / "network.yaml").touch()
+    record_protections(invited, {"join"})
+    (tmp_path / "network.yaml").unlink()
+    with pytest.raises(SettingsError, match="no longer be invite-only"):
+        check_protections(settings_in(tmp_path), ())
 
 
 @pytest.mark.parametrize("lifted", [[], ["api.keys_file=null"]])

@@ -18,6 +18,7 @@ from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import Identity, load
 from live_bridge.ledger.local import open_ledger
+from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network import handshake, joining, retry
 from live_bridge.network.invites import Token
@@ -98,7 +99,10 @@ async def test_a_refused_token_ends_only_the_first_start(tmp_path, monkeypatch):
 async def test_no_network_is_founded_on_other_terms_than_those_of_the_folders_ledger(tmp_path):
     alone = {"data_dir": str(tmp_path), "market": "open"}
     ledger = await open_ledger(node_settings(None, alone), time.time, Mock())
-    await Wallet(ledger, Identity(bytes(32)), 900.0, Mock(), asyncio.ensure_future).open()  # a peer's account
+    ann, bob = Identity(bytes(32)), Identity(bytes(31) + b"1")
+    for peer in ann, bob:
+        await Wallet(ledger, peer, 900.0, Mock(), asyncio.ensure_future).open()
+    assert (await ledger.submit(TransactionSigner(ann, ledger.domain).write(Pay(bob.id, 1)))).accepted
     await ledger.close()
     public = alone | {"members.address": "127.0.0.1:1"}
     with pytest.raises(SettingsError, match="was created with"):
