@@ -5,7 +5,7 @@ from typing import Any
 
 from live_bridge.scheduler.engines import OwnEngine
 from wwwserve.market.autoscaler import demand, state
-from wwwserve.market.membership import ALIVE, Member, serves
+from wwwserve.market.membership import Member
 from wwwserve.market.protocol import STANDSTILL_S
 
 
@@ -22,8 +22,8 @@ def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetSt
         node = provider.node
         shares = [tps / node.total_tps for tps in (node.load_tps, node.required_tps, node.running_tps)]
         rule = provider.reserve_rule
-        rivals = [row for row in provider.world.row[1:] if row.status == ALIVE and serves(row.model, node.model)]
-        count = max(node.market_engines - sum(not has_engine(row) for row in rivals), 1)  # paused ones add no goodput
+        paused = sum(not has_engine(row) for row in provider.peers_of_model)  # they add no goodput
+        count = max(node.market_engines - paused, 1)
         rows.append({"scope": "market", "rule": rule, "note": fallback} | _in_engines([provider], count, shares))
     for fleet in filter(state.has_floor, fleets):
         members = [engine for engine in engines if engine.index in fleet.members]

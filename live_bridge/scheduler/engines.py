@@ -70,6 +70,12 @@ class OwnEngine:
         self.is_switched_by_standby = False  # it took the latest one that started or released the engine
 
     @property
+    def peers_of_model(self) -> list[membership.Member]:
+        """The rows of living peers with this engine's model."""
+        alive = (row for row in self.world.row[1:] if row.status == membership.ALIVE)
+        return [row for row in alive if membership.serves(row.model, self.node.model)]
+
+    @property
     def proven_load(self) -> float:
         """The engines like this one that its requests need, as a lasting queue shows; 0 without one."""
         if not self.queue_inside or not self.load.running or self.load.is_down:

@@ -223,7 +223,10 @@ MISTAKES: dict[str, tuple[Mistake, str]] = {
     "no_config": (lambda _: [*HERE, "--config", "/nope.yaml"], r"/nope\.yaml: cannot be read"),
     "time_scale_of_a_real_engine": (lambda _: ["time_scale=2"], r"time_scale must be 1 with a real engine"),
     "listen": (lambda _: [*HERE, "--listen", "9000"], r"listen must be HOST:PORT, got "),
-    "listen_nowhere": (lambda _: [*HERE, "--listen", "203.0.113.1:1"], r"listen: 203\.0\.113\.1:1: cannot be used: "),
+    "listen_nowhere": (
+        lambda _: [*HERE, "--listen", "203.0.113.1:1", "api.keys_file=null"],
+        r"listen: 203\.0\.113\.1:1: cannot be used: ",
+    ),
     "port_taken": (in_use, r"listen: 127\.0\.0\.1:\d+: cannot be used: Address already in use"),
     "engine_url": (lambda _: ["--engine", "localhost:8000"], r"engine\.url must be http://HOST\[:PORT\]"),
     "engine_port": (lambda _: ["--engine", "http://localhost:99999"], r"engine\.url must be http://HOST\[:PORT\]"),

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from live_bridge.command_client import CommandClient
 from live_bridge.deployment.setup import node_settings
 from live_bridge.http.client import HttpClient
 from live_bridge.node import Node
@@ -175,7 +176,8 @@ async def buyer_and_seller(folder, engine_count):
         site(folder / "seller", engine_count, market=market) as seller,
         site(folder / "buyer", model="other", market=market, join=[seller.url]) as buyer,
     ):
-        await RunningNodes([buyer, seller], [], None, buyer.client).know_each_other()
+        async with CommandClient({buyer.url: folder / "buyer", seller.url: folder / "seller"}) as client:
+            await RunningNodes([buyer, seller], [], None, client).know_each_other()
         await until(lambda: buyer.node.models.is_of_peers("m"))
         seller.buyer = buyer
         yield buyer, seller
