@@ -422,7 +422,7 @@ def test_the_keeper_of_0_9_0_buys_from_its_member_again(release: Path) -> None:
     with node("--config=keeper.yaml") as keeper, node("--config=member.yaml"):
         live_bridge("pause", "--data-dir=keeper")
         assert eventually(served_by, keeper) == "fd821b3b"
-    assert statement_totals("member", "sold", "bought") == [27, 0]
+        assert eventually(lambda: statement_totals("member", "sold", "bought") == [27, 0])  # the payment follows the answer
 
 
 @data_of("0.9.0")

@@ -352,6 +352,6 @@ def test_an_engine_without_a_cost_has_the_price_of_the_profile_that_its_owner_na
     assert [one.engine.cost_per_hour for one in node_settings(None, given).per_engine()] == costs
 
 
-def test_a_profiles_dollars_do_not_mix_with_a_stated_cost():
-    with pytest.raises(ConfigError, match=r"engines.0.cost_per_hour must be set.*2.74 dollars"):
-        node_settings(None, {"engines": [A100, L4 | {"cost_per_hour": 90}]})
+def test_a_stated_cost_holds_for_its_engine_alone():
+    settings = node_settings(None, {"engines": [A100, L4 | {"cost_per_hour": 90}]})
+    assert [one.engine.cost_per_hour for one in settings.per_engine()] == [2.74, 90]

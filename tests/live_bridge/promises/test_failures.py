@@ -308,14 +308,18 @@ async def test_an_engine_that_fails_before_its_first_byte_is_asked_once_more_and
 @pytest.mark.promise("R5")
 async def test_work_that_fails_at_a_peer_is_done_locally_and_runs_no_more_than_twice(tmp_path: Path) -> None:
     async with origin_and_executor(tmp_path, **steady()) as (mine, theirs, nodes):
-        for fails in FIRST_FAILS.values():
+        passing = dict(FIRST_FAILS)
+        refuses_key = passing.pop("refuses the node's key")  # which takes the engine out of use, so it comes last
+        for fails in passing.values():
             theirs.script, mine.script = fails, whole(2)
             assert (await nodes.ask())[0] == 200
             await nodes.know_each_other()
             mine.script = status(500)
             assert (await nodes.ask())[:2] == (500, TOLD)
             await nodes.know_each_other()
-        assert mine.executions == theirs.executions == 2 * len(FIRST_FAILS)
+        assert mine.executions == theirs.executions == 2 * len(passing)
+        theirs.script, mine.script = refuses_key, whole(2)
+        assert (await nodes.ask())[0] == 200
         await nodes.until(lambda: at_rest(nodes))
     assert {(paid_micro, tokens) for _, paid_micro, tokens, _ in holds(tmp_path / "n0" / "data")} == {(0, 0)}
 
