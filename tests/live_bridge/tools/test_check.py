@@ -271,7 +271,7 @@ async def test_a_short_episode_runs_the_learned_reserve_and_counts_its_decisions
     monkeypatch.setattr(Steps, "_decode_steps_s", AsyncMock(return_value=[1.0]))
     monkeypatch.setattr(Steps, "_profiles", lambda *_: ["a100_qwen3_32b"] * 2)
     plan = experiment(tmp_path, policies=("ppo_provider_v2", "always_on"), load=0.2)
-    run = await Steps(plan, None)._play({"step_s": [1.0]}, "ppo_provider_v2", 0, 300.0, tmp_path)
+    run = await Steps(plan, None)._play({"step_s": [1.0], "ordinary_clients": True}, "ppo_provider_v2", 0, 300.0, tmp_path)
     assert run["learned_share"] > 0.4 and run["releases_by"] and sum(run["starts_by"].values()) == run["real"]["starts"]
 
 
