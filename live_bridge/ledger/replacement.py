@@ -8,7 +8,7 @@ from tempfile import mkdtemp
 
 from live_bridge.config import NodeSettings, load_terms
 from live_bridge.errors import SettingsError
-from live_bridge.ledger.own_ledger import FILE, KEY, NEW_KEY, fits, has_other_accounts, summary_of
+from live_bridge.ledger.own_ledger import FILE, KEY, NEW_KEY, fits, fits_terms, has_other_accounts, summary_of
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import rename_ledger
 
@@ -18,7 +18,7 @@ _LOG = logging.getLogger(__name__)
 def make_way_for_settings(settings: NodeSettings) -> None:
     """Move a ledger aside if the settings need another one, and nobody has traded.
 
-    Once peers have accounts, only the setting `market` does that.
+    Once peers have accounts, only other terms in the setting `market` do that.
 
     errors   SettingsError if another process has it open
     """
@@ -26,7 +26,7 @@ def make_way_for_settings(settings: NodeSettings) -> None:
     summary = summary_of(folder) if settings.ledger.storage == "sqlite" else None
     if summary is None or not any((folder / name).exists() for name in (KEY, NEW_KEY)):
         return
-    if has_other_accounts(settings) and (summary.has_debts or summary.has_trades or not _is_market_given(settings)):
+    if has_other_accounts(settings) and (summary.has_debts or summary.has_trades or not _asks_for_other_terms(settings)):
         return
     rate = SignedRate.load(folder) if settings.is_derived("ledger.credits_per_unit") else None
     has_rate = rate is None or rate.credits_per_unit == settings.ledger.credits_per_unit
@@ -41,8 +41,9 @@ def make_way_for_settings(settings: NodeSettings) -> None:
     _LOG.info("a new ledger begins with the new terms; the former one, in which nobody has traded, is in %s", archive)
 
 
-def _is_market_given(settings: NodeSettings) -> bool:
-    return settings.setup is not None and settings.setup.market.source == "given"
+def _asks_for_other_terms(settings: NodeSettings) -> bool:
+    is_given = settings.setup is not None and settings.setup.market.source == "given"
+    return is_given and not fits_terms(Path(settings.data_dir), load_terms(settings.market))
 
 
 def _check_is_closed(file: Path) -> None:

@@ -138,6 +138,8 @@ async def test_a_network_keeps_its_terms_and_refuses_a_policy_of_another_game(tm
     assert settings_in(tmp_path / "first", {"policy": "ppo_waves", "capacity.as_trained": False}).market == "quotes"
     async with running(tmp_path / "first") as first:
         assert (first.node.settings.market, first.node.genesis) == ("quotes", genesis)
+    with pytest.raises(SettingsError, match="was created with network"):
+        await run_once(tmp_path / "first", market="quotes", network="typo")
     async with running(tmp_path / "first", market="open") as first:  # nobody has traded
         assert first.node.genesis != genesis
 
