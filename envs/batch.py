@@ -4,7 +4,6 @@ Rewards, observations and masks are written into arrays that stay the same from 
 """
 
 import inspect
-import pkgutil
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -15,20 +14,20 @@ from itertools import pairwise, product
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
 
 from wwwserve.conf import ConfigError, import_named
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, saved_state
-from wwwserve.envs.attributes import Computed, fixed
+from wwwserve.envs.attributes import fixed
 from wwwserve.envs.saved_state import State, upgrade_state
-from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
+from wwwserve.envs.scenario import IS_EVALUATING, Scenario, check, warn_if_superseded
 from wwwserve.envs.sim import tables
 from wwwserve.envs.sim.reserve import ReserveSizer
 from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
 from wwwserve.envs.sim.step import PARTS, step_networks
 from wwwserve.envs.user_functions import compiled_address
 from wwwserve.envs.warm_up import WARM_UP, announce_compilation
+from wwwserve.errors import warn_once
 from wwwserve.market.action import ACTION_NAMES, by_head, first_illegal_action, replace_masked
 from wwwserve.market.jit import COMPILED, copy_into, to_array
 from wwwserve.market.jit import compiled as compile_rule
@@ -43,16 +42,11 @@ from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
 from wwwserve.reserve_model import LEARNED, load_reserve
 from wwwserve.reward_parts import RewardParts
+from wwwserve.step_hook import restore_hook
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
 PART_NAMES = ("attained", "missed", "wealth", "energy")
-_SUPERVISOR = "wwwserve.agents.policies.supervisor:Supervisor"
-"""Loaded only to restore a state that has one into a batch that has none: envs/ needs no policies otherwise."""
-_ALWAYS_ON_CHECK = "wwwserve.agents.policies.always_on:AlwaysOnCheck"
-"""Likewise."""
 _SAVED_TABLES = STATE | {"reward_terms": REWARD_TERMS}
-HoldCheck = Callable[[NDArray[np.float32], NDArray[np.int8], NDArray[np.int64], NDArray[np.bool_]], NDArray[np.bool_]]
-"""Observations, masks, levels, and which episodes begin -> the providers whose hold applies; see agents/policies/always_on.py."""
 _UNTIMED = nullcontext()
 _SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
@@ -60,8 +54,7 @@ _SHARES_PER_THREAD = 4
 
 @fixed(
     *("scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"),  # these shape its tables
-    error="Batch: {name} cannot be changed; make a new BatchedMarket, and to continue the episodes in it, "
-    "call new.restore(old.save())",
+    way_out="make a new BatchedMarket, and to continue the episodes in it, call new.restore(old.save())",
 )
 class BatchedMarket:
     """A batch of independent networks of one scenario.
@@ -107,6 +100,7 @@ class BatchedMarket:
         if networks % copies:
             raise ValueError(f"Batch: copies must divide networks, got {copies} and {networks}")
         profiles = {name: profile.for_engine_model(terms.engine_model) for name, profile in profiles.items()}
+        scenario = scenario.for_evaluation() if IS_EVALUATING.get() else scenario
         check(scenario, profiles)
         warn_if_superseded(scenario, terms)
         if stagger and not autoreset and networks > copies:
@@ -140,20 +134,14 @@ class BatchedMarket:
         self.needs_seed = False  # and not seeded since
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
-        self._installed = frozenset[int]()  # providers whose quote the caller has set, and no saved state
-        self._unplayed = frozenset[int]()  # of those, the ones set since the latest step
-        self._pinned = frozenset[int]()  # and the ones set right before a `restore`, which no state replaces
-        self._is_restored = np.zeros(networks, np.bool_)  # and not seeded since, which brings back what the caller has set:
-        self._own_quotes: dict[int, QuoteFunction] = {}
-        self._own_paper_rules = np.zeros((networks, self.providers), np.bool_)
-        self._own_is_held = np.zeros((networks, self.providers), np.bool_)
-        self._own_hold_check: HoldCheck | None = None
-        self._hold_check: HoldCheck | None = None
+        self.is_restored: NDArray[np.bool_] = np.zeros(networks, np.bool_)
+        """Which networks continue a saved state, and have had no seed since."""
+        self.supervisor: Any = None
+        """The StepHook of the installed policy, or None."""
         self.view_arrays: State = {}  # what interfaces and renderers remember between steps; `restore` overwrites them in place
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve or LEARNED)
         if scenario.limits.as_trained:
             self._reserve = self._reserve or load_reserve("env.limits.reserve", LEARNED)
-        self.supervisor = None
         if compiled is None and COMPILED and (self._payment_rule or self._choice):
             announce_compilation()
             compiled = True  # only the compiler can tell whether it takes a user's function
@@ -183,22 +171,6 @@ class BatchedMarket:
     def dispatch(self) -> str:
         return str(self._made_of["dispatch"])
 
-    is_restored: Computed[NDArray[np.bool_]] = Computed(lambda self: self._is_restored.copy())
-    """Which networks continue a saved state, and have had no seed since."""
-
-    @property
-    def supervisor(self) -> Any:
-        """See agents/policies/supervisor.py; `install` of a policy sets it under as_trained."""
-        return self._supervisor
-
-    @supervisor.setter
-    def supervisor(self, supervisor: Any) -> None:
-        self._supervisor = self._own_supervisor = supervisor
-
-    @supervisor.deleter
-    def supervisor(self) -> None:
-        del self._supervisor
-
     def _timing(self) -> AbstractContextManager[None]:
         """Count work on plain tables towards compiling."""
         return WARM_UP.timing() if self._is_warming_up else _UNTIMED
@@ -213,7 +185,7 @@ class BatchedMarket:
         self._is_compiled = bool(compiled)
         self._is_warming_up = compiled is None
         with self._timing():
-            self._allocate(self.scenario)
+            self._allocate(self._made_of["scenario"])
         rules: list[Any] = [step_networks, first_illegal_action, replace_masked]
         self._step_networks, self._first_illegal_action, self._replace_masked = map(compile_rule, rules) if compiled else rules
         self._sizer = ReserveSizer(self.networks * self.providers, is_compiled=self._is_compiled) if self._reserve else None
@@ -261,6 +233,17 @@ class BatchedMarket:
             function = self._for_rules(self._choice, Offer)
             for chooser in self.records.chooser:
                 put(chooser, "function", function)
+
+    def _use_days_of(self, scenario: Scenario) -> None:
+        """Make tables for this scenario, which differs at most in its days of recorded demand. Providers keep their rules."""
+        if scenario.recorded == self._made_of["scenario"].recorded:
+            return
+        nodes = self.as_array(self.records.node, STATE["node"])
+        self._made_of = self._made_of | {"scenario": scenario}
+        self._settings = saved_state.settings_of(self._made_of)
+        self._allocate(scenario)
+        copy_into(self.records.node, nodes)
+        self._set_quotes(self._quotes)
 
     def _for_rules(self, function: UserFunction, argument: type) -> Any:
         """Give a user's function the form that `call_function` takes."""
@@ -315,12 +298,10 @@ class BatchedMarket:
         self._unshaped_rewards = np.zeros(shape)  # written only under a reward function
         self.dollars: NDArray[np.float64] = np.zeros(shape)  # spent on engines in the last step
         self.truncated: NDArray[np.bool_] = np.zeros(self.networks, np.bool_)
-        self._is_held = np.zeros(shape, np.bool_)
+        self.is_held: NDArray[np.bool_] = np.zeros(shape, np.bool_)  # see hold_engines
 
     def reset(self, seed: int | None = None, *, skip_networks: int = 0, only: NDArray[np.bool_] | None = None) -> None:
         """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use.
-
-        A seed also replaces the policies of a restored state by those that were installed here.
 
         skip_networks   with a seed: added to `first_network`
         only            (networks,): which networks start again, while the others go on; None = all. Without a seed, a part of
@@ -336,7 +317,9 @@ class BatchedMarket:
         self._compile_if_due()
         chosen = np.arange(self.networks)[slice(None) if only is None else only].tolist()
         if seed is not None:
-            self._drop_restored_policies(chosen)
+            if len(chosen) == self.networks:
+                self._use_days_of(self.scenario)
+            self.is_restored[chosen] = False
             first = self._made_of["first_network"] + skip_networks
             for n in chosen:
                 put(self.records.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
@@ -363,7 +346,6 @@ class BatchedMarket:
         for p in range(self.providers) if providers is None else providers:
             for n in range(self.networks) if networks is None else networks:
                 put(self.records.node[n * self.providers + p], "paper_rules", int(controller == "paper"))
-                self._own_paper_rules[n, p] = controller == "paper"
 
     def set_quote(self, quote: QuoteFunction, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
         """Give providers (indices within a network; None = all) of networks a quote function, such as a policy's `quote`.
@@ -373,12 +355,7 @@ class BatchedMarket:
         pairs = product(
             range(self.networks) if networks is None else networks, range(self.providers) if providers is None else providers
         )
-        indices = {n * self.providers + p for n, p in pairs}
-        self._write_quote(quote, indices)
-        self._own_quotes |= dict.fromkeys(indices, quote)
-        self._installed |= indices
-        self._unplayed |= indices
-        self._pinned -= indices
+        self._write_quote(quote, [n * self.providers + p for n, p in pairs])
 
     def _write_quote(self, quote: QuoteFunction, indices: Iterable[int]) -> None:
         function: Any = 0
@@ -395,23 +372,17 @@ class BatchedMarket:
             put(self.records.quoter[index], "is_learned", int(quote.is_learned))
             put(self.records.quoter[index], "function", function)
 
-    def hold_engines(self, is_held: list[bool], check: HoldCheck | None = None) -> None:
-        """Keep the limits from releasing some engines, by provider, in this episode and all later ones.
-
-        check   asked before each step: in a later episode, a hold begins only when it names the provider
-        """
-        self._is_held[:] = self._own_is_held[:] = is_held
-        self._hold_check = self._own_hold_check = check
-        self._hold(self._is_held)
+    def hold_engines(self, is_held: ArrayLike) -> None:
+        """Keep the limits from releasing some engines, (providers,) or (networks, providers), until the next call."""
+        for index in np.flatnonzero(self.is_held & ~np.asarray(is_held, np.bool_)).tolist():
+            put(self.records.node[index], "keep_until_s", 0.0)
+        self.is_held[:] = is_held
+        self._renew_holds()
 
     def _renew_holds(self) -> None:
         """Each new episode clears them."""
-        if self._hold_check is None:
-            self._hold(self._is_held)
-
-    def _hold(self, is_held: NDArray[np.bool_]) -> None:
         if self.scenario.limits.target_attainment:
-            for index in np.flatnonzero(is_held).tolist():
+            for index in np.flatnonzero(self.is_held).tolist():
                 put(self.records.node[index], "keep_until_s", np.inf)
 
     def write_providers(self, columns: Mapping[str, NDArray[Any]]) -> None:
@@ -472,9 +443,6 @@ class BatchedMarket:
         wrong = self._first_illegal_action(self._masks, flat)
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
-        self._unplayed = frozenset()
-        if self._hold_check:
-            self._hold(self._is_held & self._hold_check(self.observations, self.masks, flat, self.steps_taken() == 0))
         if self.supervisor:
             flat = self.supervisor(self, flat)
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
@@ -549,7 +517,7 @@ class BatchedMarket:
         raise AssertionError(f"{who}: action {action} is legal")
 
     def outcomes(self, *, copy: bool = True) -> NDArray[Any]:
-        """One row a user request since each network's last reset (REQUEST_LOG of envs/wwwserve/sim/state.py); needs record=True.
+        """One row a user request since each network's last reset (REQUEST_LOG of envs/sim/state.py); needs record=True.
 
         copy   False: a single network may return a view, which later steps change
         """
@@ -620,25 +588,36 @@ class BatchedMarket:
         state = self._copy_tables() | saved_state.write_quotes(self._quotes, self._rewards.size)
         state |= {name: array.copy() for name, array in self.view_arrays.items()}
         state |= {"settings": self._settings.copy(), "cost_weights": saved_state.cost_weights(self.scenario)}
-        state["has_hold_check"] = np.array(self._hold_check is not None)
         return state | (self.supervisor.save() if self.supervisor else {})
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
-        """Continue from a saved state, as a deep copy of its batch would.
+        """Replace the whole state, including the installed policy, with a saved one.
 
         The episodes follow this batch's reward and terms. They keep what their reset has drawn or set, such as hardware, demand
-        and a target, and a warning names each such setting that differs here.
-        An installed policy stays if the state has none, or if it was installed right before a `restore`. The state's
-        policies last until the next reset with a seed.
+        and a target, and a warning names each such setting that differs here. Recorded demand continues on the state's days
+        until the next reset with a seed.
 
-        errors   ValueError for a state of another size, or from within episodes of another decision interval
+        errors   ValueError for a state of another size, from within episodes of another decision interval, of other days than
+                 the scenario names, or with a user's quote function that this process has not installed
         """
         self._compile_if_due()
+        before = dict(vars(self))
+        try:
+            self._use_days_of(saved_state.on_saved_days(self.scenario, state))
+            self._restore(state)
+        except ValueError:
+            vars(self).pop("_settings", None)
+            vars(self).update(before)  # which has the former tables
+            raise
+
+    def _restore(self, state: State) -> None:
         differences = saved_state.contradictions(state, self._settings)
         if saved_state.INTERVAL in differences and saved_state.is_between_episodes(state):
             del differences[saved_state.INTERVAL]
             state = saved_state.with_own_interval(state, self.scenario)
         state = self._fitted(state, differences)
+        has_policy = "settings" in state  # one without them has only the tables
+        quotes = saved_state.changed_quotes(state, self._quotes) if has_policy and self.terms.quote_peers else {}
         if differences:
             warnings.warn(
                 f"saved state: {saved_state.listed(differences)}; the restored episodes keep what their reset has set, and the "
@@ -647,10 +626,10 @@ class BatchedMarket:
             )
         has_front_door = tables.front_door_of(self.scenario, self.dispatch) is not None
         self._write_tables(saved_state.with_own_costs(state, self.scenario, has_front_door=has_front_door))
-        self._is_restored[:] = True
-        self._restore_holds(state)
-        if "settings" in state:  # one without them has only the tables
-            self._restore_policies(state)
+        self.is_restored[:] = True
+        if has_policy:
+            self._set_quotes(quotes)
+            self.supervisor = restore_hook(self, state)
             for name, array in self.view_arrays.items():
                 array[...] = state[name] if name in state and state[name].shape == array.shape else 0
 
@@ -662,7 +641,7 @@ class BatchedMarket:
         """The arrays beside the tables, by their names in a saved state."""
         flat = {name: getattr(self, f"_{name}") for name in ("observations", "final", "masks", "rewards", "parts")}
         shaped = {name: getattr(self, name) for name in ("truncated", "latencies", "latency_penalties", "dollars")}
-        return flat | shaped | {"unshaped": self._unshaped_rewards, "is_held": self._is_held}
+        return flat | shaped | {"unshaped": self._unshaped_rewards, "is_held": self.is_held}
 
     def _copy_tables(self) -> State:
         state = {name: self.as_array(getattr(self.records, name), dtype) for name, dtype in _SAVED_TABLES.items()}
@@ -686,7 +665,7 @@ class BatchedMarket:
         slots = [len(state.get(name, ())) // self.networks for name in ("request", "duel")]
         sized = len(self.records.request) + len(self.records.duel) > self.networks * sum(slots)
         if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
-            self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # it was saved with fixed tables
+            self._allocate(replace(self._made_of["scenario"], request_slots=None, duel_slots=None))  # it had fixed tables
             self._set_quotes(self._quotes)
         current = self._copy_tables()
         state = upgrade_state(dict(state), current)
@@ -700,71 +679,10 @@ class BatchedMarket:
         for index, quote in list(quotes.items()):
             self._write_quote(quote, [index])
 
-    def _restore_holds(self, state: State) -> None:
-        """Keep the caller's holds if the state has none. Those of an older state are from `always_on`."""
-        if not self._is_held.any():
-            self._is_held[:], self._hold_check = self._own_is_held, self._own_hold_check
-        elif state.get("has_hold_check", True):
-            self._hold_check = self._own_hold_check or pkgutil.resolve_name(_ALWAYS_ON_CHECK)()
-        else:
-            self._hold_check = None
-
-    def _restore_policies(self, state: State) -> None:
-        """Restore what `install` sets outside the tables: the quotes, and the supervisor."""
-        self._pinned |= self._unplayed
-        staying = self._pinned | self._installed.intersection(np.flatnonzero(~state["has_quote"]).tolist())
-        quotes = saved_state.changed_quotes(state, self._quotes) if self.terms.quote_peers else {}
-        keeps_supervisor = bool(staying and self.supervisor and not self.supervisor.is_in(state))
-        if keeps_supervisor or staying & quotes.keys():
-            warnings.warn(
-                "saved state: was not saved with the installed policy, which stays; to continue as it was saved, restore it in a "
-                "new environment, or call install(env) of its own policy",
-                stacklevel=3,
-            )
-        quotes = {index: quote for index, quote in quotes.items() if index not in staying}
-        if self._installed & quotes.keys():
-            warnings.warn(
-                "saved state: has other quotes than the installed policy, and replaces them; to continue it with that policy, "
-                "call install(env) or set_quote again",
-                stacklevel=3,
-            )
-        self._set_quotes(quotes)
-        self._installed = self._installed.difference(quotes)
-        if not self.scenario.limits.as_trained:
-            return
-        if keeps_supervisor:
-            self.supervisor.forget()
-        elif "supervisor" in state:
-            if not (self.supervisor and self.supervisor.is_in(state)):  # the caller's stays as it is, for the next seed
-                self._supervisor = pkgutil.resolve_name(_SUPERVISOR)(self, policies=())
-            self.supervisor.restore(self, state)
-        elif saved_state.from_json(state["settings"]).get("env.limits.as_trained"):  # no policy was installed yet
-            self._supervisor = None
-
-    def _drop_restored_policies(self, networks: list[int]) -> None:
-        """Give restored networks the quotes, controllers and holds that the caller has set, or those of a new batch."""
-        restored = [n for n in networks if self._is_restored[n]]
-        for n, p in product(restored, range(self.providers)):
-            index = n * self.providers + p
-            put(self.records.node[index], "paper_rules", int(self._own_paper_rules[n, p]))
-            self._write_quote(self._own_quotes.get(index, QuoteFunction()), [index])
-            if index not in self._own_quotes:
-                del self._quotes[index]
-        self._installed |= {index for index in self._own_quotes if index // self.providers in restored}
-        self._is_held[restored] = self._own_is_held[restored]
-        self._is_restored[restored] = False
-        if restored and not self._is_restored.any():  # all networks share these
-            self._hold_check, self._supervisor = self._own_hold_check, self._own_supervisor
-            if self.supervisor:
-                self.supervisor.follow_policies()
-
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
-        names = ["view_arrays", "_installed", "_unplayed", "_pinned", "_is_restored", "_hold_check"]
-        attributes = {name: value for name, value in vars(self).items() if name in names or name.startswith("_own_")}
-        for name in "_is_restored", "_own_quotes", "_own_paper_rules", "_own_is_held":  # which copy.copy would share
-            attributes[name] = attributes[name].copy()
+        attributes = {"view_arrays": self.view_arrays, "is_restored": self.is_restored.copy()}
         return _revive, (self._made_of, self._copy_tables(), self._quotes, self.supervisor), attributes
 
     def close(self) -> None:

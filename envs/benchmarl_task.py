@@ -37,7 +37,11 @@ _NETWORKS_PER_FRAME = 2**20
 class _SeparateEpisodes(Callback):  # type: ignore[misc]  # BenchMARL has an environment of its own
     """BenchMARL gives its training, its evaluation and each resumed run the same seed. This gives each its own episodes."""
 
-    _has_collected = False
+    last_collection: tuple[EnvBase, Any] | None = None
+    """The training's environment and its last batch, which `export` compares."""
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"last_collection": None}  # BenchMARL pickles the callbacks of each experiment that is given them
 
     @property
     def _training_env(self) -> EnvBase:
@@ -48,10 +52,10 @@ class _SeparateEpisodes(Callback):  # type: ignore[misc]  # BenchMARL has an env
         self._move_evaluation(0)
 
     def on_batch_collected(self, batch: Any) -> None:
-        self._has_collected = True
+        self.last_collection = self._training_env, batch
 
     def on_load_state_dict(self, state_dict: dict[str, Any]) -> None:
-        if self._has_collected:  # a running experiment goes on to new episodes by itself
+        if self.last_collection:  # a running experiment goes on to new episodes by itself
             return
         experiment, env = self.experiment, self._training_env
         first_network = experiment.total_frames * _NETWORKS_PER_FRAME

@@ -6,12 +6,12 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from wwwserve.conf import COMMAND_LINE, YAML, ConfigError, load_checked, names, validate, with_value
-from wwwserve.conf.roofline import is_description
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import names_its_file
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.games import OPEN
+from wwwserve.hardware.roofline import is_description
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
 

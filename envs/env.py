@@ -1,292 +1,8 @@
-# ruff: noqa: D400 - a page in PettingZoo's form begins with its heading
-"""
-# WWW.Serve market
-
-![Providers with their load, GPU, price and profit, and the requests that they delegate to each other](episode.gif)
-
-Each agent controls one *provider* in a decentralised market for LLM inference (WWW.Serve, arXiv 2603.20661). A provider has an
-*engine*, which is an inference server on a GPU, and users who send it *local requests*. Each request has an *SLO*: the time within
-which its answer must be complete. A request that is late or gets no answer is a *miss*.
-
-The other providers are its *peers*. It can *delegate* a local request to a peer, and pays for that in *credits*, the market's
-currency. Its own GPU costs money until it *releases* (stops) the engine, and starting again takes 38 to 98 s. Demand rises and
-falls for all providers together. Every 20 simulated seconds, each agent:
-
-* **sees** its own load, hardware and credit, and a summary of its peers;
-* **chooses** which work to accept, how readily to delegate, whether its engine runs, and its price;
-* **earns** 1 for each local request that meets its SLO, plus its sales. It pays for misses, latency, purchases and GPU time.
-
-The game has mixed motives: providers compete for sales, but all gain when idle GPUs take work from busy ones.
-This page describes the *open market*, `market-v4`. In the *dispatch game*, `market-v0`, engines always run, the price is fixed, and
-the agents' actions directly decide who serves a request. docs/games.md compares all games.
-
-| Import             | `from wwwserve import market_v4`                 |
-|--------------------|--------------------------------------------------|
-| Actions            | Discrete                                         |
-| Parallel API       | Yes                                              |
-| Manual Control     | No                                               |
-| Agents             | `agents = ['provider_0', 'provider_1', ...]`     |
-| Agents             | set by the scenario, 12 by default               |
-| Action Shape       | (4,), or () with `actions="flat"`                |
-| Action Values      | MultiDiscrete([5, 5, 5, 5]), or Discrete(625)    |
-| Observation Shape  | (OBSERVATION_SIZE,)                                           |
-| Observation Values | [0, 1]                                           |
-| State Shape        | (OBSERVATION_SIZE * agents,)                                  |
-
-### The path of one request
-
-**Agents do not route single requests. The market's rules do**, with the settings that the agents last chose. In this example, four
-providers take the same action for two steps: accept all work, delegate moderately, keep the engine on, and ask the middle price.
-
-``` python
-from wwwserve import market_v4
-
-env = market_v4.parallel_env(providers=4)
-observations, infos = env.reset(seed=0)
-for _ in range(2):
-    observations, rewards, terminations, truncations, infos = env.step({agent: [4, 2, 4, 2] for agent in env.agents})
-assert round(infos["provider_0"]["wealth"], 3) == 0.070  # the sale that is traced below
-assert round(rewards["provider_0"], 2) == 1.29
-```
-
-**At 1.72 s, a request arrives** at `provider_3`, with a prompt of 86 tokens and an SLO of 35 s. Its answer's length is unknown,
-so the provider forecasts 1,000 tokens. It asks its three peers what serving it would cost. Among more peers, it would sample four.
-
-**At 1.87 s, it compares their replies.** Each has a *quote*, which forecasts the chance of a miss and the latency, and an *ask*,
-which is the seller's price. A miss costs 2 of reward, since it turns +1 into -1, so the total cost, counted in misses, is:
-
-``` text
-total = chance of a miss + 0.1 * latency / SLO + ask / 2
-```
-
-For `provider_0`, that is 0.017 + 0.1 x 10.3 / 35 + 0.036 / 2 = 0.064. A busy engine also charges for slowing its other requests.
-
-| provider            | forecast latency | chance of a miss | ask, credits | total     |
-|---------------------|------------------|------------------|--------------|-----------|
-| `provider_0`        | 10.3 s           | 0.017            | 0.036        | **0.064** |
-| `provider_1`        | 11.6 s           | 0.022            | 0.048        | 0.079     |
-| `provider_2`        | 12.8 s           | 0.027            | 0.109        | 0.118     |
-| `provider_3` itself | 12.5 s           | 0.026            |              | 0.119     |
-
-The last row is the cost of keeping the request. Nothing is paid for that, but the total includes what `provider_3` would ask for
-its engine's time. The provider's forward level also scales this row.
-
-**At 1.88 s, `provider_0` accepts the request**, which it was offered because its total is the lowest. The buyer sets aside 0.072
-credits, enough for the longest answer allowed, of 2,048 tokens.
-
-**At 23.15 s, the answer is back.** It has 1,972 tokens and took 21.4 s, so it meets its SLO. The buyer pays 0.070 credits for the
-tokens used. The request adds 0.070 to the seller's [reward](#rewards), and 1 - 0.070 - 0.2 x 21.4 / 35 = 0.81 to the buyer's.
-
-docs/market.md has the complete rules.
-
-### Actions
-
-An action has four parts, called *heads*. For each head, the agent picks a *level* from 0 to 4, which holds until its next action.
-The table uses three more terms:
-
-* A *tier* is a request's urgency: priority, default or flex. The default scenario has priority (SLO 35 s) and flex (300 s).
-* A *place* is the room for one typical request in an engine's batch. An engine that can run 50 at once has 50 places.
-* The *markup* sets a seller's ask. It multiplies the request's GPU time, valued at the market's mean cost of a GPU.
-
-| head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
-|---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
-| accept  | none    | priority | default | flex | all    | quote for peers' requests of this tier                                |
-| forward | never   | 1        | 0.7     | 0.4  | always | how readily own requests are delegated to the peer that quotes lowest |
-| commit  | release | 20%      | 40%     | 70%  | 100%   | quote while the waiting queue is at most this share of the places     |
-| price   | 0.6     | 1.1      | 2       | 3.6  | 6.5    | markup on the cost of a request                                       |
-
-* **Accept** selects the work that the provider sells. If it accepts a single tier, it also offers its local requests of the other
-  tiers to peers, unless forward is *never*. Choosing a tier for which there is no demand accepts all tiers.
-* **Forward** sets how much the provider buys. A higher level raises its cost of keeping a request, so peers' quotes win more often.
-  The provider keeps a request without asking its peers only if its engine is almost as fast as when idle, and can finish early.
-  Early means within 50%, 35% or 20% of the time left, at levels 1, 2 and 3: half of the values in the table. While the engine is
-  released, *never* acts as level 1.
-* **Commit** sets how much of the engine the provider offers. The lower the level, the faster its quotes rise with its load, and the
-  shorter the queue at which it stops quoting. For the next turn of a conversation that it has cached, it allows a queue four times
-  as long. Level 0 releases the engine: the provider offers its requests to peers, finishes its running work, and then stops paying
-  for the GPU. The engine starts again at level 4, or when no peer takes a local request. Levels 1 to 3 leave it off.
-* **Price** sets the markup. The markup changes gradually: in 20 s, it moves a quarter of the way to the chosen value, on a
-  logarithmic scale.
-
-All agents act at once. In PettingZoo's turn-based AEC API, the market advances after the last agent has acted.
-With `actions="flat"`, an action is the single number 125 * accept + 25 * forward + 5 * commit + price.
-
-#### Action masks
-
-Some levels are not always allowed:
-
-* A provider cannot forward if it lacks the credit for a request.
-* It cannot choose commit level 0 if the scenario does not let it release its engine.
-* It can release its engine only if peers offer every model and tier that its users need, and it can pay them.
-* It must start its engine for its users if it has no credit, or if no peer's engine runs.
-* A provider that has crashed, or takes no part in the episode, remains an agent. Its only allowed action is (0, 0, 0, 2).
-  Its info has `online: False`. That is 42% of the rows in the default scenario, and a learner should skip them.
-
-`infos[agent]["action_mask"]` holds 1 for each allowed level and 0 for the others. It has 20 entries in the order of the heads, or
-625 for flat actions. Pass it to `env.action_space(agent).sample(mask)`. `env.action_masks()` returns the masks of all agents.
-
-Algorithms without masking work too. The environment replaces a masked level with the lowest allowed level of its head, and sets
-`invalid_action: True` in the agent's info.
-
-### Rewards
-
-With the default weights, an agent's reward for one step is:
-
-``` text
-reward = attained - missed + wealth - 400 * dollars - 0.2 * latency
-```
-
-The agent's info holds each part before weighting. The `reward` of the scenario, or the argument of that name, sets the weights.
-
-| part       | what it counts during the step                                         | weight        | default |
-|------------|------------------------------------------------------------------------|---------------|---------|
-| `attained` | local requests that met their SLO, wherever they ran                   | `slo_met`     | 1       |
-| `missed`   | local requests that missed their SLO, at the latest when it expired    | -`slo_missed` | -1      |
-| `wealth`   | change in the provider's credits: sales minus purchases and late fees  | `credit`      | 1       |
-| `dollars`  | cost of the provider's GPU                                             | -`gpu_cost`   | -400    |
-| `latency`  | latency divided by SLO, summed over local requests; a miss counts as 1 | -`latency`    | -0.2    |
-| `energy`   | tokens that the provider's engine executed                             | -`token_cost` | 0       |
-
-In the second step of the example, three local requests of `provider_0` met their SLO, it made one sale, and its GPU cost $0.00378.
-Its reward is 3 - 0 + 0.070 - 400 x 0.00378 - 0.2 x 1.35 = 1.29.
-
-The weight `latency` defaults to (`slo_met` + `slo_missed`) times the market's `latency_cost`, which is the 0.1 in a quote.
-The setting `team_share` blends each reward with the mean of all agents, including those that take no part in the episode. At 0,
-the default, agents are selfish, and at 1 they all get the same reward.
-
-Evaluations report *welfare*: the sum of all agents' rewards without the latency term.
-
-### Observations
-
-An observation is a vector of OBSERVATION_SIZE numbers, however many providers there are. A provider knows its own load, hardware,
-demand and credit exactly. It learns about its peers by *gossip*, a periodic exchange of status, and sees only aggregates of that.
-It never sees the true length of an answer in advance.
-
-`env.state()` concatenates the observations of all agents. `wwwserve.market.observation.AT` gives the index of each entry by its
-name, as in `observation[AT.markup]`; docs/environment.md lists them.
-
-### Episodes and seeds
-
-An episode of the default scenario lasts **120 steps of 20 s, or 40 simulated minutes** (the scenario's `horizon_s`). It is then
-truncated for all agents, and never terminates earlier. Each episode draws how many of the 12 providers take part, at least 4, and
-their hardware, regions and demand. The other providers stay offline.
-
-* `reset(seed=s)` starts the first episode of seed s, which is the same on every machine. Do not train on seeds from 1,000,000 up,
-  because evaluations use them.
-* `reset()` starts the next episode of the current seed, or of a random seed if none was given.
-* `reset(seed=s, options={"episode": i})` starts episode i of `wwwserve evaluate first_seed=s`, counting from 0. Repeated calls of
-  `reset()` do not reach these episodes. Other options have no effect, and emit a warning.
-
-An installed quote outlasts every reset. Under a target, an installed `always_on` keeps idle engines on in the running episode, and
-in each later one in which it chooses their actions.
-
-A copy of a seeded environment plays the same episodes as the original, and warns if you reset it without a seed. SuperSuit's
-`concat_vec_envs_v1` makes such copies, so call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its `venv`).
-
-`reset(seed=s)` also seeds `env.np_random`. Wrappers draw from this generator, and the market does not. SuperSuit's wrappers for
-observations need `mask="info"`, and its `pad_action_space_v0` needs `actions="flat"`.
-
-### Saved states
-
-`env.save()` returns arrays for `np.savez`. After `env.restore(state)`, the environment acts as a deep copy from that moment would,
-with what `install` or `play` had set. A policy's own memory and draws are no part of the state, nor is `env.np_random`. For a
-vector environment, save and restore its `batch`.
-
-To continue with another policy, install it after `restore`. One that you install right before a `restore` stays until you install
-another. An installed policy also stays if the state has none. A warning says which applies whenever the two differ.
-
-A restored policy, including its quote, lasts until the next `reset(seed=s)`. That starts the episode of a new environment
-with what you have installed in this one. Resets without a seed, including automatic ones, continue with the state's policy.
-
-An environment with other settings applies its own reward and market terms at once. The restored episode keeps what its reset has
-set, such as hardware, demand and a target, and a warning names each such setting that differs. Another decision interval
-needs a state from the start or the end of an episode.
-
-### Arguments
-
-``` python
-from wwwserve import market_v4
-
-env = market_v4.parallel_env(
-    scenario="wwwserve", market="open", decision_interval_s=None, actions="levels", mask="info", invalid_action="noop",
-    max_cycles=None, render_mode=None, providers=None, reward=None, overrides=None, heads=None, fixed_levels=None, entries=None,
-)
-```
-
-After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` and `wwwserve.parallel_env()` make the same
-environment.
-
-`scenario`: the providers and their demand, as a name in conf/env, the path of a YAML file, or a `Scenario`. In the open market, the
-default name "wwwserve" selects **`conf/env/waves.yaml`**. Editing `conf/env/wwwserve.yaml` changes only the markets whose engines
-always run, such as the dispatch game
-
-`market`: the rules of trade, as a name in conf/market, the path of a YAML file, or a `MarketConfig`. docs/games.md lists
-the markets
-
-`decision_interval_s`: simulated seconds per step. None uses the scenario's value, which is 20 in the default scenario
-
-`actions`: "levels" for one number per head, or "flat" for a single number
-
-`mask`: "info" returns the mask in the infos. "observation" makes each observation a dict of `observation` and `action_mask`.
-Without an id, it is the default where engines always run, as in the dispatch game
-
-`invalid_action`: "noop" replaces a masked level, and "raise" raises ValueError
-
-`max_cycles`: truncates each episode after this many steps
-
-`render_mode`: None, "ansi" (a table as text), "human" or "rgb_array" (a 960 x 640 image). With "human", each step shows the table
-by itself, and `render()` does not repeat it. A terminal redraws it in place, at most 10 times per second
-
-`providers`: a fixed number of agents, all of which take part in every episode
-
-`reward`: weights, such as `{"gpu_cost": 50}`, or a function of the parts, such as
-`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). docs/training_reference.md
-lists further parts. `team_share` still applies
-
-`overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
-
-`heads`: the heads that agents control, such as `["price"]`. Actions and masks then contain only these heads. With a single head,
-the action space is `Discrete`
-
-`fixed_levels`: the levels of the heads that agents do not control, such as `{"forward": 0}`. The defaults are accept 4, forward 1,
-commit 4 and the middle price. While a fixed level is masked, the lowest allowed level replaces it
-
-`entries`: the names of the entries that agents observe, in any order, such as `["markup", "peers_markup"]`. `env.state()` still
-contains all entries
-
-`front_door`: True turns the providers into the engines of one owner's [fleet](#fleets). The default scenario is then `fleets`
-
-`fixed_tables`: True limits the open requests and duels to the scenario's `request_slots` and `duel_slots`, as in v0. False lets
-the simulator size these tables by the demand
-
-### Running a policy
-
-`wwwserve.play` yields the actions of any policy that `wwwserve evaluate` accepts. If the policy has its own way of routing
-requests, as a load balancer does, `play` applies that too. This loop runs `hpa`, a baseline modelled on Kubernetes' autoscaler,
-and repeats episode 3 of `wwwserve evaluate policies=[hpa] first_seed=4000000`:
-
-``` python
-import wwwserve
-from wwwserve import market_v4
-
-env = market_v4.parallel_env()
-episode = wwwserve.play("hpa", env, seed=4_000_000, episode=3)
-for actions in episode:
-    observations, rewards, terminations, truncations, infos = env.step(actions)
-print(episode.metrics()["welfare"])
-```
-
-### Fleets
-
-`wwwserve/fleet-v0` is a separate environment for a *fleet*: several engines that one owner runs behind one server. Each agent is
-an engine, and its action decides only whether that engine runs. docs/policies.md describes the policies for fleets.
-
-### Version history
-
-An environment id never changes: the same seed and actions give the same rewards in every release.
-
-* v4: the open market, which this page describes (`market="open"`)
-* v0: the dispatch game, which has no quotes (`market="wwwserve"`). See docs/games.md
+"""The market as a PettingZoo environment, with the parallel and the AEC API.
+
+Each agent is a provider of LLM inference, with one GPU and its own users. Every 20 simulated seconds, it chooses which of its
+peers' requests to accept, how readily to forward its own, how much of its GPU to commit, and its price.
+docs/environment.md describes actions, rewards, episodes and arguments, and docs/observations.md the observation.
 """
 
 import math
@@ -309,13 +25,14 @@ from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
 from wwwserve.envs import config_files, saved_state
 from wwwserve.envs.attributes import fixed
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.demand.recorded import warn_of_test_days
-from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
-from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
+from wwwserve.envs.recent_steps import RecentSteps
+from wwwserve.envs.render import FRAMES_PER_S, MODES, Rendered, Renderer
+from wwwserve.envs.scenario import RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.games import FLEET, default_game, game_of
+from wwwserve.limits import FrontDoor
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig, put
 
@@ -340,7 +57,8 @@ def _as_overrides(scenario: Scenario, providers: int | None, reward: Any) -> dic
     return overrides
 
 
-class MarketView:
+@fixed("selection")
+class MarketView(Rendered):
     """One network of providers, which both interfaces show: named agents, their spaces, and checked actions.
 
     errors   ValueError for an argument that is none of its choices; ConfigError for a scenario or terms that do not exist
@@ -353,7 +71,8 @@ class MarketView:
         "is_parallelizable": True,
     }
     _own_batch: BatchedMarket | None = None  # while another one plays an episode
-    selection: Selection | None = None
+    batch: BatchedMarket
+    selection: Selection | None
     _allows_empty_step = False
 
     def __init__(
@@ -396,7 +115,6 @@ class MarketView:
         if settings := _as_overrides(chosen, providers, reward) | dict(overrides or {}):
             chosen, terms = config_files.with_overrides(chosen, terms, settings)
         warn_of_unused({"env": scenario, "market": market} | settings, unused_settings(chosen, terms))
-        warn_of_test_days(chosen.recorded, "pass overrides={'env.recorded.split': 'train'}")
         if decision_interval_s is not None:
             try:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)
@@ -418,7 +136,6 @@ class MarketView:
             raise ValueError(f"wwwserve/market: {error}") from None
         self._flat = self._flat or self._heads == 1
         self.scripted_levels: dict[int, NDArray[np.int64]] = {}  # by provider; under a selection, they replace its whole action
-        self._renderer = Renderer(self.batch, render_mode) if render_mode is not None else None
         self._seeded = False
         self.cycles = 0
         self.possible_agents = [f"provider_{p}" for p in range(self.batch.providers)]
@@ -439,6 +156,15 @@ class MarketView:
     def own_batch(self) -> BatchedMarket:
         """The batch of this environment's arguments, even while `wwwserve.play` has lent it another."""
         return self._own_batch or self.batch
+
+    def batch_to_install_in(self) -> BatchedMarket:
+        """Return the own batch. A running episode of `wwwserve.play` moves there, unless it has another dispatch or limits."""
+        own = self.own_batch
+        if self._own_batch and self.agents and (own.dispatch, own.scenario) == (self.batch.dispatch, self.batch.scenario):
+            renderer = self._renderer_for(own)
+            own.restore(self.batch.save())
+            self._switch_to(own, renderer)
+        return own
 
     @property
     def _heads(self) -> int:
@@ -469,6 +195,7 @@ class MarketView:
             if self.selection:
                 vars(self.action_spaces[agent])["selection"] = self.selection  # `export` finds it in a trained model
             with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms)
+        self.recent_steps = RecentSteps(self.batch.masks[0], [*self.observation_spaces.values(), *self.action_spaces.values()])
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
@@ -549,7 +276,7 @@ class MarketView:
         scenario = own.scenario.for_policy("local_only") if lent["is_alone"] else own.scenario
         if self._own_batch and (self.batch.dispatch, self.batch.scenario.limits) == (lent["dispatch"], scenario.limits):
             return self.batch
-        simulation = config_files.Simulation(env=scenario, market=own.terms)
+        simulation = config_files.Simulation(env=scenario.for_evaluation(), market=own.terms)
         return simulation.batch(dispatch=lent["dispatch"], record=True, autoreset=False, compiled=None)
 
     def _switch_to(self, batch: BatchedMarket, renderer: Renderer | None) -> None:
@@ -598,6 +325,7 @@ class MarketView:
             taken = self.selection.levels(taken, self.batch.masks[0])
             for provider, scripted in self.scripted_levels.items():
                 taken[provider] = scripted
+        self.recent_steps.note_levels(taken)
         if not self._strict:
             self._invalid = self.batch.replace_masked(taken).tolist()
         self.batch.step(taken)
@@ -608,7 +336,7 @@ class MarketView:
         return self._over()
 
     def _over(self) -> bool:
-        return bool(self.batch.truncated[0]) or self.cycles >= self.max_cycles
+        return bool(self.batch.truncated[0]) or self.cycles >= (self.max_cycles or math.inf)
 
     def _masks(self) -> NDArray[np.int8]:
         return flat_masks(self._head_masks(), self._sizes) if self._flat else self._head_masks()
@@ -621,6 +349,7 @@ class MarketView:
         """Return observations by agent, as rows of one copy that later steps do not change."""
         rows = self.batch.observations[0]
         rows = rows.take(self.selection.entry_indices, axis=1) if self.selection else rows.copy()
+        self.recent_steps.note_observations(rows, self.batch.masks[0])
         if not self._dict:
             return dict(zip(self.possible_agents, rows, strict=False))  # exhausting an array raises an error, which is slow
         pairs = zip(self.possible_agents, rows, self._masks(), strict=True)
@@ -676,7 +405,6 @@ class MarketView:
         return f"action must be {self._heads} integers ({heads}), each in [0, {LEVELS}){price}, got {action!r}"
 
 
-@fixed("render_mode")
 class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore[misc]  # PettingZoo ships no types
     """The parallel API: all providers act at once. docs/environment.md lists the arguments."""
 
@@ -723,7 +451,6 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
         return f"actions must hold agents of env.agents only; {', '.join(unknown)} unknown; they are {', '.join(self.agents)}"
 
 
-@fixed("render_mode")
 class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # likewise
     """The AEC API: providers act in turn; the market advances after the last one. docs/environment.md lists the arguments."""
 
@@ -828,25 +555,15 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
             self._was_dead_step(None)
 
 
-@fixed("render_mode")
 class _OrderEnforcingWrapper(OrderEnforcingWrapper):  # type: ignore[misc]  # likewise
     """PettingZoo's order check, for which `restore` begins an episode as `reset` does."""
 
-    @property
-    def max_cycles(self) -> float:
-        """An assigned value applies to the environment, until it is deleted."""
-        cycles: float = self.env.max_cycles
-        return cycles
-
-    @max_cycles.setter
-    def max_cycles(self, cycles: float | None) -> None:
-        self.__dict__.setdefault("_former_max_cycles", self.env.max_cycles)
-        self.env.max_cycles = math.inf if cycles is None else cycles
-
-    @max_cycles.deleter
-    def max_cycles(self) -> None:
-        self.env.max_cycles = self._former_max_cycles
-        del self._former_max_cycles
+    def __setattr__(self, name: str, value: Any) -> None:
+        """A setting applies to the environment, and not only to this wrapper."""
+        if name in ("max_cycles", "render_mode"):
+            setattr(self.env, name, value)
+        else:
+            super().__setattr__(name, value)
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
         self.env.restore(state)

@@ -9,11 +9,9 @@ from gymnasium.vector.utils import batch_space
 from numpy.typing import NDArray
 
 from wwwserve.conf.unused import warn_of_unknown_options
-from wwwserve.envs.attributes import fixed
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.demand.recorded import warn_of_test_days
-from wwwserve.envs.mixture import markets_of
-from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
+from wwwserve.envs.recent_steps import RecentSteps
+from wwwserve.envs.render import FRAMES_PER_S, MODES, Rendered
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import Levels, is_online, noop_where_masked, observation_box, states_by_slot
 from wwwserve.market.action import head_sizes
@@ -21,8 +19,7 @@ from wwwserve.market.action import head_sizes
 INVALID_ACTION = ("noop", "raise")
 
 
-@fixed("render_mode")
-class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[Any]]):
+class MarketVectorEnv(Rendered, VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[Any]]):
     """Sub-environment i is provider i % providers of network i // providers.
 
     batch            made with autoreset=True: the autoreset mode is SAME_STEP, with `final_obs` and `final_info`
@@ -37,6 +34,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
     are in [0, 1] already. RecordVideo with record_first_only=True keeps one picture instead of one for each provider.
     """
 
+    batch: BatchedMarket
     _selection: Selection | None = None
     _entries: slice | list[int] = slice(None)
     _mask_entries: slice | list[int] = slice(None)
@@ -55,8 +53,6 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             raise ValueError("MarketVectorEnv: batch must be made with autoreset=True, got False; the autoreset mode is SAME_STEP")
         if invalid_action not in INVALID_ACTION:
             raise ValueError(f"MarketVectorEnv: invalid_action must be one of {', '.join(INVALID_ACTION)}, got {invalid_action!r}")
-        for market in markets_of(batch):
-            warn_of_test_days(market.scenario.recorded)
         self.batch, self.invalid_action, self.render_mode = batch, invalid_action, render_mode
         self.metadata = {"autoreset_mode": AutoresetMode.SAME_STEP, "render_modes": list(MODES), "render_fps": FRAMES_PER_S}
         self.num_envs = batch.networks * batch.providers
@@ -70,7 +66,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             self.single_action_space = self._selection.action_space()
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
-        self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
+        self.recent_steps = RecentSteps(self._masks, [self.single_observation_space, self.single_action_space])
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, dict[str, Any]]:
         """Start the first episodes of a seed; without one the next episodes of the seed in use.
@@ -95,7 +91,9 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         return self.batch.masks.reshape(self.num_envs, -1)
 
     def _observe(self) -> NDArray[np.float32]:
-        return self.batch.observations.reshape(self.num_envs, -1)[:, self._entries].copy()
+        observations = self.batch.observations.reshape(self.num_envs, -1)[:, self._entries].copy()
+        self.recent_steps.note_observations(observations, self._masks)
+        return observations
 
     def step(self, actions: NDArray[np.int64]) -> tuple[Any, Any, Any, Any, dict[str, Any]]:
         """Advance by one control step; returns observations, rewards, terminations, truncations and infos.
@@ -112,6 +110,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             )
         if self._selection:
             levels = self._selection.levels(levels, self._masks)
+        self.recent_steps.note_levels(levels)
         taken = noop_where_masked(levels, self._masks) if self.invalid_action == "noop" else levels
         batch.step(taken.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:

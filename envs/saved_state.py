@@ -4,18 +4,18 @@ A state is plain arrays by name, which np.savez stores without pickle. What is n
 """
 
 import json
-import warnings
 from collections.abc import Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.envs.scenario import OwnerLimits, Scenario
+from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.sim import tables
 from wwwserve.envs.sim.state import World
+from wwwserve.limits import OwnerLimits
 from wwwserve.market.queues import EPISODE, NONE
 from wwwserve.market.quote_function import QuoteFunction, UserQuote
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
@@ -24,6 +24,7 @@ from wwwserve.market.rng import uniform
 State = dict[str, NDArray[Any]]
 
 INTERVAL = "env.decision_interval_s"
+_SPLIT = "env.recorded.split"
 _FOLLOWED = (
     *(f"env.{key}" for key in ("name", "superseded_by", "tick_s", "mix_s", "max_*", "*_slots", "length_*", "reward.*")),
     *(f"env.{key}" for key in ("delay_s.*.*", "low_effort*", "buyers*")),
@@ -71,7 +72,8 @@ def settings_of(arguments: Mapping[str, Any]) -> NDArray[np.bytes_]:
     """Write the settings that a batch's episodes keep, by their keys; `arguments` are those of the batch."""
     scenario, dispatch = arguments["scenario"], arguments["dispatch"]
     front_door = tables.front_door_of(scenario, dispatch)
-    in_force = {"front_door": front_door, "limits": scenario.limits if dispatch in ("market", "front_door") else OwnerLimits()}
+    limits = scenario.limits if dispatch in ("market", "front_door") else OwnerLimits()
+    in_force = {"front_door": front_door, "limits": limits, "recorded": scenario.for_training().recorded}
     values = {f"env.{field.name}": in_force.get(field.name, getattr(scenario, field.name)) for field in fields(scenario)}
     values |= {f"market.{key}": getattr(arguments["terms"], key) for key in _KEPT_TERMS}
     values |= {f"serving.{name}": arguments["profiles"][name] for name in sorted(scenario.profile_names)}
@@ -106,12 +108,27 @@ def contradictions(state: State, own_settings: NDArray[np.bytes_]) -> dict[str, 
     if "settings" in state and state["settings"] == own_settings:
         return {}
     own = from_json(own_settings)
-    saved = from_json(state["settings"]) if "settings" in state else _settings_in_tables(state)
+    saved = _saved_settings(state)
     return {
         key: f"{key} is {json.dumps(value):.60} in the state and {json.dumps(own[key]):.60} here"
         for key, value in saved.items()
         if own.get(key, value) != value
     }
+
+
+def on_saved_days(scenario: Scenario, state: State) -> Scenario:
+    """Give a scenario that names no days of its recorded demand those of a state, whose episodes know a day by its index."""
+    split = _saved_settings(state).get(_SPLIT, "train" if "settings" in state else "test")
+    if scenario.recorded is None or scenario.recorded.split or split == "train":
+        return scenario
+    return replace(scenario, recorded=replace(scenario.recorded, split=split))
+
+
+def _saved_settings(state: State) -> dict[str, Any]:
+    saved: dict[str, Any] = from_json(state["settings"]) if "settings" in state else _settings_in_tables(state)
+    if saved.get(_SPLIT, "") is None:  # up to 0.17.0, that meant the test days
+        saved[_SPLIT] = "test"
+    return saved
 
 
 def _settings_in_tables(state: State) -> dict[str, Any]:
@@ -140,7 +157,7 @@ def check_fit(state: State, current: State, world: World, scenario: Scenario, di
             raise ValueError(
                 f"saved state: {name} must be {kind} of shape {array.shape}; it is of another scenario, size or version{way_out}"
             )
-    if differences and (INTERVAL in differences or _points_outside(state, world, scenario)):
+    if differences and (differences.keys() & {INTERVAL, _SPLIT} or _points_outside(state, world, scenario)):
         raise ValueError(f"saved state: its episodes cannot continue under these settings{way_out}")
 
 
@@ -214,6 +231,9 @@ def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, A
                 else:
                     table[field] = old[field]
             state[name] = table
+    if state.get("has_hold_check"):  # in 0.16.0 and 0.17.0, `is_held` told where always_on was installed
+        state["is_always_on"] = state["is_held"][0]
+        state["is_held"] = np.isinf(state["node"]["keep_until_s"]).reshape(state["is_held"].shape)
     return state
 
 
@@ -272,12 +292,10 @@ def changed_quotes(state: State, own: Mapping[int, QuoteFunction]) -> dict[int, 
     for index in np.flatnonzero(differs).tolist():
         name = names[index].decode()
         if name and name not in _FUNCTIONS:
-            warnings.warn(
-                f"saved state: has the quote function {name}, which this process has not installed, so providers keep their "
-                "present quotes; call install(env) of its policy before restore",
-                stacklevel=4,
+            raise ValueError(
+                f"saved state: has the quote function {name}, which this process has not installed; "
+                "call install(env) of its policy before restore"
             )
-            continue
         count = len(ALL_WEIGHT_NAMES if is_learned[index] else WEIGHT_NAMES)
         quotes[index] = QuoteFunction(tuple(weights[index, :count].tolist()), _FUNCTIONS.get(name))
     return quotes

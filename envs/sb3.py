@@ -13,10 +13,9 @@ from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.conf.unused import warn_of_unknown_options
-from wwwserve.envs.attributes import fixed
-from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import TrainingBatch, markets_of
-from wwwserve.envs.render import Renderer
+from wwwserve.envs.recent_steps import RecentSteps
+from wwwserve.envs.render import Rendered
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import is_online, noop_where_masked, observation_box, states_by_slot, with_training_terms
 from wwwserve.market.action import head_sizes
@@ -24,8 +23,7 @@ from wwwserve.market.action import head_sizes
 METHODS = ("action_masks", "render")
 
 
-@fixed("render_mode")
-class MarketVecEnv(VecEnv):
+class MarketVecEnv(Rendered, VecEnv):
     """Slot i is provider i % providers of network i // providers; `PPO("MlpPolicy", MarketVecEnv(batch))` learns in it.
 
     batch         made with autoreset=True and not yet stepped; use stagger=True for training, so that a rollout covers all
@@ -39,6 +37,7 @@ class MarketVecEnv(VecEnv):
     `stagger` has shortened has no `episode`, so that SB3's logs and `evaluate_policy` leave it out.
     """
 
+    batch: TrainingBatch
     _selection: Selection | None = None
     _entries: slice | list[int] = slice(None)
     _mask_entries: slice | list[int] = slice(None)
@@ -54,10 +53,7 @@ class MarketVecEnv(VecEnv):
     ) -> None:
         if not batch.autoreset:
             raise ValueError("MarketVecEnv: batch must be made with autoreset=True, got False; SB3 never resets a slot by itself")
-        for market in markets_of(batch):
-            warn_of_test_days(market.scenario.recorded)
         self.batch, self.render_mode = batch, render_mode
-        self._renderer = Renderer(markets_of(batch)[0], render_mode) if render_mode is not None else None
         slots = batch.networks * batch.providers
         sizes = head_sizes(batch.masks.shape[-1])
         self._selection = Selection.of(batch, heads, fixed_levels, entries)
@@ -68,6 +64,7 @@ class MarketVecEnv(VecEnv):
             super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
         for market in markets_of(batch)[:1]:
             with_training_terms(self.action_space, market.scenario.decision_interval_s, market.terms)
+        self.recent_steps = RecentSteps(self._masks, [self.observation_space, self.action_space])
         self._seed: int | None = None
         self._fresh = True
         self._whole_lengths = {market.steps_per_episode for market in markets_of(batch) if market.stagger}
@@ -95,7 +92,9 @@ class MarketVecEnv(VecEnv):
         return self.batch.masks.reshape(self.num_envs, -1)
 
     def _observe(self) -> NDArray[np.float32]:
-        return self.batch.observations.reshape(self.num_envs, -1)[:, self._entries].copy()
+        observations = self.batch.observations.reshape(self.num_envs, -1)[:, self._entries].copy()
+        self.recent_steps.note_observations(observations, self._masks)
+        return observations
 
     def step_async(self, actions: NDArray[np.int64]) -> None:
         """Take the actions, (slots, heads); ValueError for a wrong shape or type."""
@@ -112,6 +111,7 @@ class MarketVecEnv(VecEnv):
         self._fresh = False
         batch = self.batch
         levels = self._selection.levels(self._actions, self._masks) if self._selection else self._actions
+        self.recent_steps.note_levels(levels)
         levels = noop_where_masked(levels, self._masks)
         batch.step(levels.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:

@@ -1,6 +1,8 @@
 """Scenarios: the settings of conf/env files, with units, ranges and defaults."""
 
+import math
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -8,19 +10,17 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import numpy as np
 
 from wwwserve.conf import FOLDER, read_yaml, suggest
-from wwwserve.conf.roofline import advice_for_unknown
-from wwwserve.conf.validation import MAPPING, TEXT, TEXT_OR_MAPPING, warn_once
+from wwwserve.conf.validation import MAPPING, TEXT, TEXT_OR_MAPPING, require
 from wwwserve.envs.demand import lengths, traces
 from wwwserve.envs.demand.recorded import RecordedDemand, factors
 from wwwserve.envs.sim.constants import SEGMENTS, UNITS
+from wwwserve.errors import warn_once
+from wwwserve.hardware.roofline import advice_for_unknown
+from wwwserve.limits import FrontDoor, OwnerLimits
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
-from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
 from wwwserve.market.market_config import Credits, MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
-from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
-from wwwserve.served_limits import served_limits
 
 Time = Annotated[float, Range(0.0, 1e7, "s")]
 Span = Annotated[float, Range(1e-3, 1e7, "s")]
@@ -31,10 +31,15 @@ Count = Annotated[int, Range(1, 100_000, "count")]
 _Slots = Annotated[int, Range(4, 100_000_000, "requests")]
 LEAST_BLOCKS = 8
 """Least KV blocks of an engine (market/profile.py)."""
-_TOLERATED_CUT = 0.05
-"""Share of a trace's prompt or output tokens that may be truncated without a warning."""
-_DRAIN_SHARE = 0.3
-"""Share of an episode, or of an hour, that may pass without arrivals at its end without a warning."""
+TOLERATED_CUT = 0.05
+"""Share of a user's prompt or output tokens that may be truncated without `truncate`."""
+_MAX_DRAIN_S = 450.0
+_MAX_DRAIN_SHARE = 0.375
+"""An episode may outlast its arrivals by as much as the paper's do, 450 of 1,200 s, or as its deadlines need."""
+_MIN_TRACE_ROWS = 100
+"""Fewer requests are a probe, which need not fill an episode."""
+IS_EVALUATING = ContextVar("IS_EVALUATING", default=False)
+"""True while `evaluate` calls a user's function for a batch, which then plays the test days."""
 _Lengths = Annotated[Annotated[str, TEXT] | Annotated[lengths.Lengths, MAPPING], TEXT_OR_MAPPING]
 RewardFunction = Callable[[dict[str, np.ndarray]], Any]
 """Maps the parts of rewards by name, each (networks, providers), to rewards of that shape."""
@@ -43,12 +48,6 @@ if TYPE_CHECKING:  # a program may give the function itself, and a file only its
     _ChoiceFunction = str | Callable[[Any], float]
 else:
     _Function = _ChoiceFunction = str
-
-
-def require(holds: bool, rule: str) -> None:
-    """Refuse values that break a rule, whose text begins with the key."""
-    if not holds:
-        raise ValueError(rule)
 
 
 @dataclass(frozen=True)
@@ -91,6 +90,7 @@ class WorkloadClass:
     sessions: Sessions | None = None
     weight: Annotated[float, Range(0.0, 1000.0, "ratio")] = 1.0  # in the mix of workloads; 0: its tier exists without demand
     sends_max_tokens: bool = True  # false: its clients state no limit, like OpenAI's SDK by default; the answers stay the same
+    truncate: bool = False  # let max_tokens and the KV cache cut more than 5 % of the tokens of a trace, or of your own lengths
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "_given", self.lengths)
@@ -123,7 +123,7 @@ class Demand:
     shift_s: Time = 0.0  # each provider begins the schedule at a random time up to this
     interarrival_cv: Annotated[float, Range(0.05, 20.0, "ratio")] = 1.0  # coefficient of variation of gaps; 1 = Poisson
     burst: Burst | None = None
-    trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/scenarios.md); instead of schedule and lengths
+    trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/formats.md); instead of schedule and lengths
     sessions: bool = False  # read conversations from the trace
     trace_format: traces.TraceFormat | None = None  # its columns, time unit and hash block size; null = inferred
     model: str | None = None  # model that the requests name; null = their provider's own, or any if it has no name
@@ -204,7 +204,7 @@ class Group:
     """Similar providers; each draws a profile, a region and its demand at the start of each episode."""
 
     count: Annotated[int, Range(1, 4096, "providers")]  # number of providers
-    profiles: list[str]  # names in conf/serving, files by `live_bridge calibrate`, or GPU:MODEL (docs/serving.md)
+    profiles: list[str]  # names in conf/serving, files by `live_bridge calibrate`, or GPU:MODEL (docs/market.md)
     regions: list[str]  # names in delay_s
     workloads: list[str]  # names in workloads; the first one defines capacity
     demand: Demand
@@ -250,82 +250,6 @@ class Buyers:
 
 
 @dataclass(frozen=True)
-class FrontDoor:
-    """All providers are the engines of one node, which places every request; the settings are a node's under `capacity`."""
-
-    target_attainment: Annotated[float, Range(0.01, 1.0, "share")] | None = None  # null = 0.99, unless miss_worth_s is set
-    miss_worth_s: Span | None = None  # s of an average engine that a miss is worth, in place of a target and its floor
-    floor_headroom: Annotated[float, Range(0.0, 100.0, "ratio")] = FLOOR_HEADROOM  # goodput that runs, over the recent peak load
-    min_running: Annotated[int, Range(0, 1000, "engines")] = 1  # engines that are never released
-    min_attainment: Share = 0.8  # share of the last 50 requests in time, below which all engines start
-    all_on_s: Time = 300.0  # time for which they then stay on
-    max_starts_per_hour: Count = 6  # after that many starts, an engine is not released again
-
-    def __post_init__(self) -> None:
-        rule = f"must be null where miss_worth_s is set, got {self.target_attainment}; remove one of the two"
-        require(self.target_attainment is None or self.miss_worth_s is None, f"target_attainment {rule}")
-
-    @property
-    def target(self) -> float:
-        """The target in force; 0 = none."""
-        return 0.0 if self.miss_worth_s else self.target_attainment or TARGET_ATTAINMENT
-
-
-@dataclass(frozen=True)
-class OwnerLimits:
-    """The limits of each provider's owner, as a node has them. Load balancers and central schedulers play without."""
-
-    target_attainment: Annotated[float, Range(0.01, 1.0, "share")] | None = None  # null = none, and none of the next six
-    headroom: Annotated[float, Range(0.1, 100.0, "ratio")] = HEADROOM  # goodput that the market keeps, over its forecast demand
-    min_running: Annotated[int, Range(0, 1, "engines")] = 0
-    min_attainment: Share = FrontDoor.min_attainment
-    all_on_s: Time = FrontDoor.all_on_s
-    max_starts_per_hour: Count = FrontDoor.max_starts_per_hour
-    learn_profile: bool = True  # providers learn their engine's true speed
-    admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
-    reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
-    reserve: str | None = "formula"  # of the market: formula, learned, fallback, a trained folder; null = as the card advises
-    make_or_buy: bool | Literal["advised"] | None = None  # stop buying what costs less to make; null = only if served
-    as_trained: bool = False  # limits only veto, and a policy hands over outside its training; without a target, as on a node
-    check_prices: bool | None = None  # the target discounts only a fair price; null = only if served
-
-    @property
-    def reserve_headroom(self) -> float:
-        return FALLBACK_HEADROOM if self.reserve == FALLBACK and self.headroom == HEADROOM else self.headroom
-
-    def provider_fields(self) -> dict[str, float]:
-        """Return the fields of a provider's record that select its game and its reserve."""
-        return {
-            "headroom": float(self.reserve_headroom),
-            "keeps_headroom": int((self.headroom if self.as_trained else self.reserve_headroom) != HEADROOM),
-            "as_trained": int(self.as_trained),
-            "formula_inside": int(self.as_trained and self.reserve in (FORMULA, FALLBACK)),
-        }
-
-    def __post_init__(self) -> None:
-        if self.as_trained and self.target_attainment is None:
-            has_reserve = self.reserve != FORMULA or self.headroom != HEADROOM
-            for key, default in (served_limits(vars(self)) | {"reserve": self.reserve if has_reserve else None}).items():
-                object.__setattr__(self, key, default)
-        if self.target_attainment is None and self.check_prices:  # false stays: it applies where these limits are served
-            object.__setattr__(self, "check_prices", None)
-        require(
-            self.as_trained or self.reserve is not None, "reserve must be named without as_trained, got null; set it to formula"
-        )
-        for key, value in vars(self).items():
-            has_effect = self.target_attainment or key in ("admission", "reject_set_back", "check_prices")
-            rule = f"needs a target, got {value}; set target_attainment, for example to {TARGET_ATTAINMENT}"
-            require(bool(has_effect) or value == getattr(OwnerLimits, key), f"{key} {rule}")
-        may_admit = self.admission or (self.admission is None and self.target_attainment is not None)
-        rule = "must be false without admission control, got true; set admission to true"
-        require(may_admit or not self.reject_set_back, f"reject_set_back {rule}")
-
-    @property
-    def is_default(self) -> bool:
-        return self == OwnerLimits()
-
-
-@dataclass(frozen=True)
 class Draw:
     """Each episode draws one fleet: one group of `providers`, up to `count` engines of one or two of its profiles, one start time.
 
@@ -333,6 +257,13 @@ class Draw:
     """
 
     slack: tuple[Span, Span] = (1.0, 1.0)  # each episode draws a factor on all objectives between these
+
+
+class _FromSlots(int):
+    """A table size that was filled in from its slots, and follows them through `dataclasses.replace`."""
+
+    def __deepcopy__(self, _memo: object) -> int:
+        return int(self)  # so that `asdict` gives plain values
 
 
 @dataclass(frozen=True)
@@ -363,13 +294,14 @@ class Scenario:
     superseded_by: str | None = None  # the scenario that an elastic market plays in its place by default; null = no warning
     front_door: FrontDoor | None = None
     draw: Draw | None = None
-    limits: OwnerLimits = OwnerLimits()
+    limits: OwnerLimits = field(default_factory=OwnerLimits)
     engine_slowdown: Annotated[float, Range(0.1, 10.0, "ratio")] = 1.0  # true time of an iteration, over what providers believe
     engine_slowdown_spread: Annotated[float, Range(1.0, 10.0, "ratio")] = 1.0  # each episode draws it up to this factor off
     max_in_flight: Count | None = None  # a load balancer rejects requests beyond this many per engine
     buyers: Buyers | None = None  # paying users, who choose a provider by its price or leave
     recorded: RecordedDemand | None = None
     size_estimator: bool | None = None  # forecast lengths as a node does, by application; null = only where nodes are predicted
+    max_idle_s: Time | None = None  # for which an episode may outlast its arrivals; null = about what its deadlines need
 
     def with_node_forecasts(self) -> "Scenario":
         """Select a node's forecasts, unless the scenario asks for others."""
@@ -411,10 +343,17 @@ class Scenario:
         return replace(self, limits=OwnerLimits(admission=admission, reject_set_back=limits.reject_set_back))
 
     def for_training(self) -> "Scenario":
-        """Recorded demand comes from the training days, unless a split is named."""
+        """Recorded demand comes from the training days, also in an evaluation, unless a split is named."""
+        return self._with_default_split("train")
+
+    def for_evaluation(self) -> "Scenario":
+        """Recorded demand comes from the test days, unless a split is named."""
+        return self._with_default_split("test")
+
+    def _with_default_split(self, split: Literal["train", "test"]) -> "Scenario":
         if self.recorded is None or self.recorded.split:
             return self
-        return replace(self, recorded=replace(self.recorded, split="train"))
+        return replace(self, recorded=replace(self.recorded, split=split))
 
     def schedule_of(self, group: Group) -> list[tuple[float, float, float]]:
         """Under recorded demand, a schedule is cut or its last piece extended, so that it ends with the arrivals."""
@@ -435,8 +374,10 @@ class Scenario:
 
     def __post_init__(self) -> None:
         for key, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
-            object.__setattr__(self, key, getattr(self, key) or getattr(self, slots))
-            require(getattr(self, key) is not None, f"{key} must be a number where {slots} is null, got null")
+            size, least = getattr(self, key), getattr(self, slots)
+            require(bool(size or least), f"{key} must be a number where {slots} is null, got null")
+            if least and (size in (None, least) or isinstance(size, _FromSlots)):
+                object.__setattr__(self, key, _FromSlots(least))
         horizon_s, decision_interval_s, tick_s = self.horizon_s, self.decision_interval_s, self.tick_s
         require(
             _divides(tick_s, decision_interval_s) and _divides(decision_interval_s, horizon_s),
@@ -508,16 +449,29 @@ def warn_if_superseded(scenario: Scenario, terms: MarketConfig) -> None:
         )
 
 
-def _truncate(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int) -> np.ndarray:
-    """Return the (requests, 2) prompt and output tokens of a trace as `draw_request` truncates them, and warn if much is lost."""
+def _check_cut(key: str, kind: WorkloadClass, name: str, limit: int, lost: float, remedy: str) -> None:
+    rule = f"must keep {1.0 - TOLERATED_CUT:.0%} of the {name} tokens, got {1.0 - lost:.0%}, since {name}s are truncated to {limit}"
+    require(kind.truncate or not kind.weight or lost <= TOLERATED_CUT, f"{key} {rule}; {remedy}, or set {key}.truncate=true")
+
+
+def _limits(key: str, kind: WorkloadClass, max_context: int, longest_output: float) -> dict[str, tuple[int, str]]:
+    """Return the lengths to which `draw_request` truncates prompts and answers, each with the way to raise it."""
     longest = max(min(kind.max_tokens, max_context // 2), 1)
-    limits, asked = (max_context - longest, longest), rows[:, 1:3]
-    played: np.ndarray = np.minimum(asked, limits)
-    remedies = {"prompt": "choose profiles with more KV cache", "output": f"raise {key}.max_tokens"}
-    for (name, remedy), limit, lost in zip(remedies.items(), limits, 1.0 - played.sum(axis=0) / asked.sum(axis=0), strict=True):
-        if lost > _TOLERATED_CUT:
-            warn_once(f"env.{key}: {name}s are truncated to {limit} tokens, which drops {lost:.0%} of those in the trace; {remedy}")
-    return played
+    more_cache = "choose profiles with more KV cache"
+    return {
+        "prompt": (max_context - longest, f"{more_cache}, or lower {key}.max_tokens" if longest > longest_output else more_cache),
+        "output": (longest, f"raise {key}.max_tokens" if longest == kind.max_tokens else more_cache),
+    }
+
+
+def _check_trace_lengths(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int) -> np.ndarray:
+    """Refuse limits that cut much of a trace. Returns the median prompt and output tokens that are played."""
+    medians = []
+    for (name, (limit, remedy)), tokens in zip(_limits(key, kind, max_context, rows[:, 2].max()).items(), rows.T[1:3], strict=True):
+        played = np.minimum(tokens, limit)
+        _check_cut(key, kind, name, limit, 1.0 - played.sum() / tokens.sum(), f"{remedy} (the trace has up to {tokens.max():.0f})")
+        medians.append(np.median(played))
+    return np.array(medians)
 
 
 @cache
@@ -526,30 +480,19 @@ def _paper_workload() -> WorkloadClass:
     return WorkloadClass(**read_yaml(FOLDER / "env" / "paper" / "_paper.yaml")["workloads"]["reasoning"])
 
 
-def _report_lengths(key: str, kind: WorkloadClass, max_context: int) -> None:
-    """Describe a user's own lengths, and warn where `draw_request` cuts their 95th percentile or much of their tokens."""
-    if isinstance(kind.lengths, str):
-        return
-    longest = max(min(kind.max_tokens, max_context // 2), 1)
-    shipped = _paper_workload()
-    if kind.lengths == shipped.lengths and longest >= shipped.max_tokens and not kind.sessions:
+def _check_own_lengths(key: str, kind: WorkloadClass, max_context: int) -> None:
+    """Describe a user's own lengths, and refuse limits that cut much of their tokens."""
+    if isinstance(kind.lengths, str) or kind.lengths == _paper_workload().lengths:
         return
     warn_once(f"env.{key}.lengths: {lengths.describe(kind.lengths)}")
-    more_cache = "choose profiles with more KV cache for a longer context"
-    prompt_cut = max_context - longest, more_cache
+    shares, *columns = lengths.load(kind.lengths).T
+    limits = _limits(key, kind, max_context, columns[1].max())
     if kind.sessions:
         warn_once(f"env.{key}.lengths: gives the first prompt of each session; later turns are longer")
-        prompt_cut = kind.sessions.max_context - kind.max_tokens, f"raise {key}.sessions.max_context"
-    cuts = {"prompt": prompt_cut, "output": (longest, f"raise {key}.max_tokens" if longest == kind.max_tokens else more_cache)}
-    shares, *columns = lengths.load(kind.lengths).T
-    for (name, (limit, remedy)), tokens in zip(cuts.items(), columns, strict=True):
-        median, p95 = lengths.median_and_p95(tokens)
+        limits["prompt"] = kind.sessions.max_context - kind.max_tokens, f"raise {key}.sessions.max_context"
+    for (name, (limit, remedy)), tokens in zip(limits.items(), columns, strict=True):
         lost = 1.0 - np.trapezoid(np.minimum(tokens, limit), shares) / np.trapezoid(tokens, shares)
-        if p95 > limit or lost > _TOLERATED_CUT:
-            warn_once(
-                f"env.{key}: {name}s are truncated to {limit} tokens, which drops {lost:.0%} of their tokens and plays "
-                f"median {min(median, limit):.0f}, p95 {min(p95, limit):.0f}; if that is not meant, {remedy}"
-            )
+        _check_cut(key, kind, name, limit, float(lost), remedy)
 
 
 def _warn_of_objectives(key: str, kind: WorkloadClass, prompt: float, output: float, engines: list[EngineProfile]) -> None:
@@ -563,37 +506,68 @@ def _warn_of_objectives(key: str, kind: WorkloadClass, prompt: float, output: fl
             )
 
 
-def _check_schedules(scenario: Scenario) -> None:
-    """Refuse schedules that outlast the episode, and warn of demand that ends well before it."""
+def _check_times(scenario: Scenario) -> None:
+    """Refuse an episode, arrivals and schedules that do not end together."""
     horizon_s, until_s = scenario.horizon_s, scenario.arrivals_until_s
-    if scenario.recorded:
-        try:
-            factors(scenario.recorded, scenario.population, until_s)
-        except ValueError as error:
-            raise ValueError(f"recorded cannot be used: {error}") from None
-    if horizon_s - until_s > max(
-        _DRAIN_SHARE * min(horizon_s, 3600.0), *(2.0 * kind.slo_s for kind in scenario.workloads.values())
-    ):
-        warn_once(
-            f"env.arrivals_until_s: no request arrives after {until_s:g} s of horizon_s = {horizon_s:g}; raise it to keep demand"
+    schedules = {
+        f"providers.{index}.demand.schedule": group
+        for index, group in enumerate(scenario.providers)
+        if not (scenario.recorded or group.demand.trace)
+    }
+    way_out = f"set it to {horizon_s:g}" + (f", and end {', '.join(schedules)} there" if schedules else "")
+    require(until_s <= horizon_s, f"arrivals_until_s must be <= horizon_s = {horizon_s:g}, got {until_s:g}; {way_out}")
+    drain_s = max([min(_MAX_DRAIN_SHARE * horizon_s, _MAX_DRAIN_S), *(1.5 * kind.slo_s for kind in scenario.workloads.values())])
+    idle_s = drain_s if scenario.max_idle_s is None else scenario.max_idle_s
+    rule = f"must be within {idle_s:g} s of horizon_s = {horizon_s:g}, got {until_s:g}, after which no request arrives"
+    if_meant = f"If the market is meant to idle, set max_idle_s to {horizon_s - until_s:g}"
+    require(horizon_s - until_s <= idle_s, f"arrivals_until_s {rule}; {way_out}. {if_meant}")
+    for key, group in schedules.items():
+        last_s, low, high = group.demand.schedule[-1]
+        require(last_s <= horizon_s, f"{key} must end within horizon_s = {horizon_s:g}, got {last_s:g}; shorten it")
+        lasts = high == 0.0 or last_s >= min(until_s, group.availability.leave_s or until_s)
+        advice = f"append [{until_s:g}, {low:g}, {high:g}] to keep the demand, or [{until_s:g}, 0, 0] to end it"
+        rule = f"must last until arrivals_until_s = {until_s:g}, got {last_s:g}"
+        if_meant = f"If the market is meant to idle, set max_idle_s to {horizon_s - last_s:g}"
+        require(lasts or horizon_s - last_s <= (scenario.max_idle_s or 0.0), f"{key} {rule}; {advice}. {if_meant}")
+
+
+def _check_recorded(scenario: Scenario) -> None:
+    recorded = scenario.for_evaluation().recorded  # some recordings have no training day
+    if recorded is None:
+        return
+    try:
+        factors(recorded, scenario.population, scenario.arrivals_until_s)
+    except ValueError as error:
+        raise ValueError(f"recorded cannot be used: {error}") from None
+
+
+def _played_trace(scenario: Scenario, index: int, max_context: int) -> tuple[np.ndarray, float]:
+    """Return the rows that a group plays, and the time until which its demand lasts."""
+    group, until_s = scenario.providers[index], scenario.arrivals_until_s
+    demand = group.demand
+    assert demand.trace is not None
+    fewest = scenario.min_providers or scenario.population
+    rule = f"must be null where a demand has a trace, got {fewest}: the requests of absent providers would be lost; set it to null"
+    require(fewest == scenario.population, f"min_providers {rule}")
+    try:
+        dealt = traces.played_rows(
+            demand.trace, group.count, until_s, max_context if demand.sessions else None, demand.trace_format
         )
-    for index, group in enumerate(scenario.providers):
-        if scenario.recorded or not group.demand.schedule:
-            continue
-        key = f"providers.{index}.demand.schedule"
-        last_s, _, last_rate = group.demand.schedule[-1]
-        require(last_s <= horizon_s, f"{key} must end within horizon_s = {horizon_s:g}, got {last_s:g}")
-        if last_rate > 0.0 and not group.demand.trace and last_s < min(until_s, group.availability.leave_s or until_s):
-            advice = f"extend it, or end it with [{until_s:g}, 0, 0] if that is meant"
-            warn_once(f"env.{key}: ends at {last_s:g} s, before arrivals_until_s = {until_s:g}, and so does its demand; {advice}")
+    except ValueError as error:
+        raise ValueError(f"providers.{index}.demand.trace cannot be used: {error}") from None
+    rows = np.concatenate(dealt)
+    last_s = traces.last_arrival_s(demand.trace, group.count, until_s, demand.sessions, demand.trace_format)
+    mean_gap_s = last_s / max(len(rows), 1)
+    ends_early = len(rows) >= _MIN_TRACE_ROWS and last_s > 0.0 and until_s - last_s > max(0.1 * until_s, 10.0 * mean_gap_s)
+    return rows, last_s if ends_early else until_s
 
 
-def _warn_of_short_trace(key: str, trace: str, dealt: list[np.ndarray], until_s: float) -> None:
-    last_s = max((rows[-1, 0] for rows in dealt if len(rows)), default=0.0)
-    mean_gap_s = last_s / max(sum(map(len, dealt)), 1)
-    if until_s - last_s > max(0.1 * until_s, 10.0 * mean_gap_s) and not trace.endswith(traces.ARRAY_SUFFIX):  # of `plan`
-        advice = "shorten the episode, or use a longer trace"
-        warn_once(f"env.{key}: has no request from {last_s:g} s to arrivals_until_s = {until_s:g}; {advice}")
+def _check_trace_end(scenario: Scenario, last_s: float) -> None:
+    """Refuse traces that all end well before the arrivals should."""
+    until_s, idle_s = scenario.arrivals_until_s, math.ceil(scenario.horizon_s - last_s)
+    rule = f"must last until arrivals_until_s = {until_s:g}, got its last request at {last_s:g} s"
+    advice = f"shorten the episode, or check trace_format.time_unit. If the market is meant to idle, set max_idle_s to {idle_s}"
+    require(last_s == until_s or idle_s <= (scenario.max_idle_s or 0.0), f"providers.0.demand.trace {rule}; {advice}")
 
 
 def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
@@ -601,8 +575,7 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
 
     errors   ValueError that begins with the key
     """
-    horizon_s, until_s = scenario.horizon_s, scenario.arrivals_until_s
-    require(until_s <= horizon_s, f"arrivals_until_s must be <= horizon_s = {horizon_s:g}, got {until_s:g}")
+    _check_times(scenario)
     for i, group in enumerate(scenario.providers):
         _check_names(f"providers.{i}.profiles", group.profiles, profiles)
     if scenario.draw:
@@ -613,22 +586,17 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     max_context = BLOCK_TOKENS * min(engine.kv_blocks for engine in engines)
     for name, kind in scenario.workloads.items():
         _check_feasible(f"workloads.{name}", kind, min(decode_s(engine, 1, 1) for engine in engines), max_context)
-    _check_schedules(scenario)
+    _check_recorded(scenario)
+    played = {i: _played_trace(scenario, i, max_context) for i, group in enumerate(scenario.providers) if group.demand.trace}
+    if len(played) == len(scenario.providers):
+        _check_trace_end(scenario, max(last_s for _, last_s in played.values()))
     for i, group in enumerate(scenario.providers):
-        dealt = None
-        if group.demand.trace is not None:
-            try:
-                limit = max_context if group.demand.sessions else None
-                dealt = traces.played_rows(group.demand.trace, group.count, until_s, limit, group.demand.trace_format)
-            except ValueError as error:
-                raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
-            _warn_of_short_trace(f"providers.{i}.demand.trace", group.demand.trace, dealt, until_s)
         for name in group.workloads:
             key, kind = f"workloads.{name}", scenario.workloads[name]
-            if dealt:
-                prompt, output = np.median(_truncate(key, kind, np.concatenate(dealt), max_context), axis=0)
+            if i in played and len(rows := played[i][0]):
+                prompt, output = _check_trace_lengths(key, kind, rows, max_context)
             else:
-                _report_lengths(key, kind, max_context)
+                _check_own_lengths(key, kind, max_context)
                 shares, *quantiles = lengths.load(kind.lengths).T
                 prompt, output = (np.interp(0.5, shares, tokens) for tokens in quantiles)
             _warn_of_objectives(key, kind, prompt, output, engines)

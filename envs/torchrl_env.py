@@ -18,7 +18,8 @@ from wwwserve.envs import config_files
 from wwwserve.envs.attributes import Computed, fixed
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.env import MarketView
-from wwwserve.envs.render import Renderer
+from wwwserve.envs.recent_steps import RecentSteps
+from wwwserve.envs.render import Rendered
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.selection import Selection
 from wwwserve.envs.spaces import flat_masks, is_online
@@ -37,8 +38,8 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_diverge_after_fork)
 
 
-@fixed("render_mode", "selection")
-class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environment of its own
+@fixed("selection")
+class MarketTorchEnv(Rendered, EnvBase):  # type: ignore[misc]  # TorchRL has an environment of its own
     """Markets as one TorchRL environment of batch size (networks,). They play the episodes of a `BatchedMarket`.
 
     networks    number of markets; the key `_reset` resets some of them
@@ -51,6 +52,8 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
     The group `providers`, of shape (networks, providers), holds `observation`, `action_mask`, `online`, `action` and `reward`.
     `state` is what all providers of a market see. An episode ends as `truncated` and never as `terminated`, so values bootstrap.
     """
+
+    batch: BatchedMarket
 
     def __init__(
         self,
@@ -74,9 +77,9 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         self.selection = view.selection
         self.action_space = view.action_space(view.possible_agents[0])  # of one provider; it carries what `export` needs
         self._selected = view.selection or Selection(batch.observation_size, terms.markups)
+        self.recent_steps = RecentSteps(np.concatenate(batch.masks), [])
         self._is_flat = not self.action_space.shape
         self._is_strict = arguments.get("invalid_action") == "raise"
-        self._renderer = Renderer(batch, view.render_mode) if view.render_mode else None
         self._awaits_seed = batch.view_arrays["torchrl_awaits_seed"] = np.ones(networks, np.bool_)
         self._next_seed: int | None = None
         self._first_networks: dict[int | None, int] = {}  # by seed
@@ -148,6 +151,7 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
         if "_step" in tensordict and not (self._markets_in(tensordict, "_step") | self._are_over()).all():
             raise ValueError("MarketTorchEnv: _step must be True for each running market, as all advance together; leave it out")
         levels = self._levels(tensordict.get((GROUP, "action")).numpy(force=True))
+        self.recent_steps.note_levels(levels)
         if not self._is_strict:
             self.batch.replace_masked(levels)
         self.batch.step(levels)
@@ -189,6 +193,8 @@ class MarketTorchEnv(EnvBase):  # type: ignore[misc]  # TorchRL has an environme
             "action_mask": masks.astype(np.bool_),
             "online": is_online(seen)[..., None],
         }
+        rows = self.batch.rewards.size
+        self.recent_steps.note_observations(group["observation"].reshape(rows, -1), self.batch.masks.reshape(rows, -1))
         markets = {"state": seen.reshape(len(seen), -1).copy(), "done": over, "truncated": over.copy()}
         markets["terminated"] = np.zeros_like(over)
         providers = TensorDict(_tensors(group | more), seen.shape[:2], device=self.device)

@@ -102,7 +102,8 @@ def kind_of(sheet: Sheet, metric: str, column: np.ndarray, step_s: float) -> Kin
     falls = np.flatnonzero(changes < 0.0)
     if _COUNTER.search(words(metric)) and len(rises) >= 2 + 5 * len(falls):
         return "counters"
-    if len(rises) < 4 + 2 * len(falls) or "count(*)" in metric.lower():
+    needed_rises = 3 if len(rises) == len(changes) else 4 + 2 * len(falls)
+    if len(rises) < needed_rises or "count(*)" in metric.lower():
         return "counts"
     if len(rises) >= 24 + 30 * len(falls):
         is_long = len(column) * step_s > (DAY_S if mentions_requests(metric) else _MAX_RAMP_S) and not sheet.omits_zeros
@@ -116,13 +117,25 @@ def kind_of(sheet: Sheet, metric: str, column: np.ndarray, step_s: float) -> Kin
     return "ambiguous" if is_suspect and values.sum() >= SEVERALFOLD * rises.sum() else "counts"
 
 
+def scatters_like_counts(column: np.ndarray) -> bool:
+    """Measured counts scatter by their square root, and the next bin undoes an outlier. A counter does neither."""
+    values = column[~np.isnan(column)]
+    changes = np.diff(values)
+    changes = changes[changes >= 0.0]  # without restarts
+    bends = np.diff(changes)
+    if len(bends) < 10:
+        return False
+    scatter = np.sqrt(bends.var() / (6.0 * values.mean()))  # 1 for Poisson counts
+    return bool(0.5 < scatter < 1.5 and bends.var() > 2.4 * changes.var())  # 3 times for counts, and 2 for a counter
+
+
 def _may_have_restarts(values: np.ndarray, rises: np.ndarray, falls: np.ndarray) -> bool:
     """A restart is one steep fall after many rises. A sum over replicas does not fall to 0."""
     depth = np.median(values[falls] - values[falls + 1]) / np.median(rises)
     if depth <= 2.0 or (np.diff(falls) == 1).sum() > len(falls) // 5:
         return False
     are_rare = len(rises) >= 10 * len(falls)
-    return bool(np.median(values[falls + 1]) <= np.median(rises) or (are_rare and depth > 4.0) or depth > 100.0)
+    return bool(np.median(values[falls + 1]) <= 1.5 * np.median(rises) or (are_rare and depth > 4.0) or depth > 100.0)
 
 
 def _is_uneven(rises: np.ndarray) -> bool:

@@ -1,4 +1,4 @@
-"""Reads requests per time bin, as monitoring tools and spreadsheets export them; docs/scenarios.md describes the files."""
+"""Reads requests per time bin, as monitoring tools and spreadsheets export them; docs/formats.md describes the files."""
 
 import re
 from collections import defaultdict
@@ -32,7 +32,7 @@ class CountTable(NamedTuple):
     counts: np.ndarray  # (bins, columns), in order of time
     is_filled: np.ndarray  # (bins, columns); the file has no value there
     summary: str  # what was read, and the setting that changes each assumption
-    unit_error: str = ""  # a warning if only the shape of the demand is certain, and not its size
+    unit_error: str = ""  # set if only the shape of the demand is certain, and not its size
 
 
 def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY) -> CountTable:
@@ -97,12 +97,10 @@ def _read(path: Path, stated: CountFormat, key: str, kind_of: Callable[..., coun
             is_ambiguous = not period_s and kinds[index] == "ambiguous"
             is_counter = not period_s and (is_idle_counter or kinds[index] == "counters" or (is_ambiguous and has_counters))
             if is_ambiguous and not is_counter:
-                _refuse_named_counter(sheet, metrics[index], names[index], column, key)
+                _refuse_possible_counter(sheet, metrics[index], names[index], column, key)
                 assumed["took the rise of {} for growing demand, not for a counter", "values=counters"].append(names[index])
             if not (period_s or is_counter) and count_kinds.may_be_rate(metrics[index], column, step_s):
-                unit_error = (
-                    f"{names[index]} has fractions and no unit, and plays as counts; if it is a rate, set {key}.values=rates"
-                )
+                unit_error = f"{names[index]} has fractions and no unit, so its size is unknown; set {key}.values=counts or rates"
             reading = "cumulative counters" if is_counter else f"counts per {period_s or step_s:g} s"
             assumed[f"read {{}} as {reading}", "values to counts, counters or rates"].append(names[index])
         column *= step_s / (period_s or step_s)
@@ -167,9 +165,9 @@ def _without_gauges(columns: list[int], metrics: list[str], counts: np.ndarray) 
     return [column for column in columns if not has_fractions[column]] if certain and not has_fractions[certain].any() else columns
 
 
-def _refuse_named_counter(sheet: Sheet, metric: str, name: str, column: np.ndarray, key: str) -> None:
-    """Refuse a series whose name or format says counter, but whose values rise too briefly to confirm it."""
-    if count_kinds.names_counter(sheet, metric):
+def _refuse_possible_counter(sheet: Sheet, metric: str, name: str, column: np.ndarray, key: str) -> None:
+    """Refuse a rising series, unless only counts per bin fit its name, its format and its values."""
+    if count_kinds.names_counter(sheet, metric) or not count_kinds.scatters_like_counts(column):
         increases = column.copy()
         _to_increases(increases)
         readings = f"a cumulative counter of {np.nansum(increases):,.0f} requests, or counts per bin of {np.nansum(column):,.0f}"

@@ -80,4 +80,4 @@ def _field(number: int, record: Any, paths: tuple[str, ...], least: int) -> floa
             if not isinstance(value, int | float) or not least <= value < 1e20:
                 raise ValueError(f"request {number}: {path} must be a number >= {least}, got {value!r}; correct or remove it")
             return value / (1e9 if time_unit(path) == "ns" else 1.0)
-    raise ValueError(f"request {number}: needs one of {', '.join(paths)}; docs/scenarios.md lists the files that are read")
+    raise ValueError(f"request {number}: needs one of {', '.join(paths)}; docs/formats.md lists the files that are read")

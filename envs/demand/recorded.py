@@ -10,10 +10,10 @@ import numpy as np
 
 from wwwserve.conf import read_yaml, suggest
 from wwwserve.conf.count_format import CountFormat, Values
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand.count_bins import DAY_S, HOUR_S
 from wwwserve.envs.demand.count_table import KEY, CountTable, read_counts
 from wwwserve.envs.sim.constants import STEP_S
+from wwwserve.errors import warn_once
 from wwwserve.market.market_config import Range
 
 BUNDLED = "bundled"
@@ -33,7 +33,7 @@ class RecordedDemand:
     """A factor on the providers' schedules that follows recorded counts in true time; each episode draws a day."""
 
     source: str = BUNDLED  # all bundled services, one of their names, or a CSV file (docs/scenarios.md)
-    split: Literal["train", "test", "all"] | None = None  # null = train while `wwwserve train` learns, otherwise test
+    split: Literal["train", "test", "all"] | None = None  # null = test in an evaluation, otherwise train
     columns: tuple[str, ...] | None = None  # those that drive the providers, in this order; null = all that count requests
     start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
     normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
@@ -73,11 +73,6 @@ def days(source: str, split: str, stated: CountFormat | None = None, key: str = 
     return [day for recording in _recordings(source, split) for day in _days_of(recording, _table(recording, stated, key), split)]
 
 
-def warn_of_test_days(demand: RecordedDemand | None, way_out: str = "make the batch from scenario.for_training()") -> None:
-    if demand and demand.split is None:
-        warn_once(f"env.recorded.split: playing the test days; to train, {way_out}")
-
-
 def own_table(source: str, stated: CountFormat | None = None, key: str = KEY) -> CountTable | None:
     """Return a user's file as it was read; None for bundled recordings."""
     recording = _recordings(source, "all")[0]
@@ -98,13 +93,13 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
 
     errors   ValueError
     """
-    split = demand.split or "test"
+    split = demand.split or "train"
     edges_s = demand.start_s + STEP_S * np.arange(math.ceil(until_s / STEP_S) + 1)
     episodes = []
     for recording in _recordings(demand.source, split):
         table = _table(recording, demand.format)
         if table.unit_error and not demand.normalize:
-            warn_once(f"{recording}: {table.unit_error}")
+            raise ValueError(f"{recording}: {table.unit_error}")
         available = _days_of(recording, table, split)
         indices = [table.columns.index(name) if demand.columns else index for index, name in enumerate(table.columns)]
         shares = _shares(len(table.columns), indices, providers)
@@ -194,7 +189,8 @@ def _days_of(recording: str, table: CountTable, split: str) -> list[Day]:
     if recording in names():
         indices = _bundled_splits()[split].get(recording.removesuffix(_BY_CLIENT))
         if indices is None:
-            raise ValueError(f"{recording}: has only a test day; train on one of {', '.join(_bundled_splits()[split])}")
+            others = ", ".join(_bundled_splits()[split])
+            raise ValueError(f"{recording}: has only a test day; set {KEY}.split=test, or train on one of {others}")
     else:
         warn_once(f"{recording}: {table.summary}; {_describe_split(table)}")
         indices = split_of(table)[split]

@@ -1,4 +1,4 @@
-"""The exports whose rows are not simply requests, and how each is recognised. docs/scenarios.md prints this table."""
+"""The exports whose rows are not simply requests, and how each is recognised. docs/formats.md prints this table."""
 
 import re
 from enum import Flag, auto

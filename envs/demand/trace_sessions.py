@@ -1,4 +1,4 @@
-"""Finds the conversations in a trace: by a column `session`, or by Mooncake's `hash_ids` (docs/scenarios.md)."""
+"""Finds the conversations in a trace: by a column `session`, or by Mooncake's `hash_ids` (docs/formats.md)."""
 
 import logging
 import re
@@ -73,6 +73,9 @@ def _block_tokens(path: str, turns: list[Turn], given: int | None) -> int:
     sizes = [given] if given else _BLOCK_SIZES
     misfits = {size: sum(abs(hashes * size - prompt) >= size for prompt, hashes in counts) for size in sizes}
     size: int = min(misfits, key=misfits.__getitem__)
+    if not given and misfits[size] > len(counts) / 2:
+        got = f"{misfits[size]} of {len(counts)} that fit none of {', '.join(map(str, sizes))}"
+        raise ValueError(f"{path}: prompts must fit hash blocks of one size, got {got}; set trace_format.block_tokens")
     if misfits[size]:
         _LOG.warning("%s: %d prompts do not fit hash blocks of %d tokens; set trace_format.block_tokens", path, misfits[size], size)
     return size

@@ -1,6 +1,5 @@
-"""Reads recorded request traces, and distributes their requests to providers; docs/scenarios.md describes the files."""
+"""Reads recorded request traces, and distributes their requests to providers; docs/formats.md describes the files."""
 
-import codecs
 import csv
 import gzip
 import io
@@ -26,6 +25,7 @@ from wwwserve.envs.demand.trace_formats import TraceFormatName
 from wwwserve.envs.demand.trace_requests import RequestRows, Row
 from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.market.market_config import Range
+from wwwserve.text_encoding import text_stream
 
 _FOLDER = resources.files("wwwserve.envs.demand") / "data" / "traces"
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
@@ -103,7 +103,7 @@ DATE = re.compile(r"\d{4}-")
 ZERO = re.compile(r"0+([.,]0+)?([eE][+-]?0+)?")
 """The token count of a failed request."""
 _BLOCK = 16_384
-"""Rows that are always read; then the number doubles until they cover an episode."""
+"""Rows that are always kept; then the number doubles until they cover an episode."""
 ARRAY_SUFFIX = ".npy"
 """Of a trace that NumPy has saved: COLUMNS, then session and shared tokens if it has sessions."""
 _PER_SECOND = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
@@ -113,13 +113,14 @@ SPREADSHEET_DAYS = 36_526, 73_051
 """The years 2000 to 2099 as day numbers of a spreadsheet."""
 _MAX_UNIX_S = 4.1e9
 """The year 2100. A larger number is a rescaled time, or that of a monotonic clock."""
-_TOLERATED_DISORDER_S = 600.0
-"""A log that is written as requests end is out of order by up to their duration."""
-_BY_FRACTIONS, _BY_HASHES = "inferred from the fractions", "inferred from integers beside hash_ids, as in Mooncake"
+_MAX_GAP_S = 5.0
+"""A log whose mean gap is longer if read in seconds would also be an ordinary one in milliseconds."""
+_COARSE_S = 5.0
+"""Rounding to this step bunches requests into bursts. Mooncake's traces have a step of 3 s."""
+_MIN_BURST = 3
+_MIN_BUNCHED = 20
 _LOG = logging.getLogger(__name__)
 csv.field_size_limit(2**31 - 1)  # logs may hold whole prompts
-# columns and numbers are the same in all 8-bit encodings of spreadsheets
-codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
 
 
 @dataclass(frozen=True)
@@ -136,6 +137,7 @@ class TraceFormat:
     date_order: trace_dates.DateOrder | None = None  # of dates such as 05/10/2024
     round_robin: bool = False  # deal the requests in turn, even if the file has a provider column
     format: TraceFormatName | None = None  # whose rules apply to the rows; plain changes none
+    exact_times: bool = False  # requests that share a round time, such as a whole minute, really arrive at once
 
     def __post_init__(self) -> None:
         if self.round_robin and self.provider_column:
@@ -158,8 +160,30 @@ class _Trace(NamedTuple):
     failed_rows: frozenset[int] = frozenset()  # numbers of the rows that are left out
 
 
+class _Window(NamedTuple):
+    """What an episode plays of a trace."""
+
+    providers: int
+    until_s: float
+
+    def is_covered_by(self, trace: _Trace) -> bool:
+        values = trace.values
+        everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= self.providers
+        return everyone and bool(values[-1, 0] - values[0, 0] >= self.until_s + 2.0 * trace.disorder_s)
+
+
+class _Played(NamedTuple):
+    dealt: list[np.ndarray]  # the rows of each provider
+    longest_turn: tuple[float, int]  # of a session: its tokens and its row
+    last_s: float  # as `last_arrival_s`
+
+
 class AmbiguousError(ValueError):
     """The rows so far can be read in two ways; later rows may decide."""
+
+
+class _UnsortedError(Exception):
+    """Rows far down in a file may belong to the window, as where two logs are joined."""
 
 
 class MissingColumnsError(ValueError):
@@ -176,22 +200,30 @@ def played_rows(
 ) -> list[np.ndarray]:
     """Distribute the requests of an episode to `count` providers: by the trace's column `provider`, or in turn.
 
-    A file is read once, only as far as needed, and summarised on stderr.
+    A file is read once, and summarised on stderr.
 
     max_context   tokens that a turn may have. If given, sessions are dealt whole, and rows end with session and shared tokens
     returns       as `load`, for each provider
     errors        as `load`; ValueError when the column names others than these providers
     """
-    status = Path(path).stat() if Path(path).is_file() else None
-    version = status and (status.st_ino, status.st_ctime_ns, status.st_size)
-    if path.endswith(ARRAY_SUFFIX):
-        dealt, (tokens, row) = _array_played(path, count, until_s, has_sessions=max_context is not None)
-    else:
-        dealt, (tokens, row) = _read_played(path, count, until_s, form or TraceFormat(), max_context is not None, version)
+    dealt, (tokens, row), _ = _played(path, count, until_s, max_context is not None, form)
     if max_context is not None and tokens > max_context:
         rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {tokens:.0f}"
         raise ValueError(f"{path}: row {row}: prompt and answer {rule}; choose larger profiles, or leave the row out")
     return dealt
+
+
+def last_arrival_s(path: str, count: int, until_s: float, has_sessions: bool, form: TraceFormat | None) -> float:
+    """Return the time of a trace's last request, or any time from `until_s` on if the trace lasts that long."""
+    return _played(path, count, until_s, has_sessions, form).last_s
+
+
+def _played(path: str, count: int, until_s: float, has_sessions: bool, form: TraceFormat | None) -> _Played:
+    if path.endswith(ARRAY_SUFFIX):  # `plan` writes one for each group of providers, which may all end early
+        return _Played(*_array_played(path, count, until_s, has_sessions=has_sessions), until_s)
+    status = Path(path).stat() if Path(path).is_file() else None
+    version = status and (status.st_ino, status.st_ctime_ns, status.st_size)
+    return _read_played(path, count, until_s, form or TraceFormat(), has_sessions, version)
 
 
 def map_array(path: str | Path) -> np.ndarray:
@@ -217,7 +249,7 @@ def _array(path: str | Path) -> np.ndarray:
 
 
 def _array_played(path: str, count: int, until_s: float, *, has_sessions: bool) -> tuple[list[np.ndarray], tuple[float, int]]:
-    """As `_read_played`."""
+    """Return the first two fields of `_Played`."""
     values = _array(path)
     values = values[: np.searchsorted(values[:, 0], until_s)]
     if not has_sessions:
@@ -230,17 +262,11 @@ def _array_played(path: str, count: int, until_s: float, *, has_sessions: bool) 
 
 
 @lru_cache(maxsize=64)
-def _read_played(
-    path: str, count: int, until_s: float, form: TraceFormat, has_sessions: bool, _version: object
-) -> tuple[list[np.ndarray], tuple[float, int]]:
-    """Return the rows of each provider, and the tokens and the row of the longest turn of a session."""
-
-    def covers(trace: _Trace) -> bool:
-        values = trace.values
-        everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= count
-        return everyone and bool(values[-1, 0] - values[0, 0] >= until_s + 2.0 * trace.disorder_s)
-
-    trace = _read(path, form, covers)
+def _read_played(path: str, count: int, until_s: float, form: TraceFormat, has_sessions: bool, _version: object) -> _Played:
+    try:
+        trace = _read(path, form, _Window(count, until_s))
+    except _UnsortedError:
+        trace = _read(path, form)
     values = trace.values
     if (first_s := values[0, 0]) >= until_s:
         _LOG.warning(
@@ -258,14 +284,15 @@ def _read_played(
     if not _is_shipped(path):
         _report(path, trace, until_s, sessions)
     if has_sessions and not _has_owners(trace, count):
-        return [np.hstack([values[:, :3], links])[(links[:, 0] % count == k) & played] for k in range(count)], longest
-    dealt = _deal(path, count, trace, links)
-    # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
-    return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in dealt], longest
+        dealt = [np.hstack([values[:, :3], links])[(links[:, 0] % count == k) & played] for k in range(count)]
+    else:
+        # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
+        dealt = [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in _deal(path, count, trace, links)]
+    return _Played(dealt, longest, float(values[-1, 0]))
 
 
 def _report(path: str, trace: _Trace, until_s: float, sessions: str) -> None:
-    """Summarise how a file was read, and warn of signs that it was meant otherwise."""
+    """Summarise how a file was read."""
     times = trace.values[:, 0]
     played = int((times < until_s).sum())
     lines = [
@@ -279,17 +306,23 @@ def _report(path: str, trace: _Trace, until_s: float, sessions: str) -> None:
     if trace.providers:
         lines.append(f"providers, in order: {', '.join(trace.providers)}")
     sys.stderr.write("\n  ".join(lines) + "\n")
-    advice = "set trace_format.time_unit to s or ms"
-    if _BY_FRACTIONS in trace.time_unit and played < len(times) / 2:
-        _LOG.warning("%s: read in seconds, only %d of %d requests are played; %s", path, played, len(times), advice)
-    if _BY_HASHES in trace.time_unit and 0.0 < np.ptp(times) < until_s / 100:
-        _LOG.warning("%s: read in milliseconds, all requests arrive within %.3g s; %s", path, np.ptp(times), advice)
-    if trace.disorder_s > _TOLERATED_DISORDER_S:
-        _LOG.warning(
-            "%s: rows were out of order by up to %.6g s and are sorted; check that they share one clock", path, trace.disorder_s
+
+
+def refuse_rounded_times(times: np.ndarray, label: str, form: TraceFormat) -> None:
+    """Refuse arrivals, in s, that rounding has bunched into bursts. The file does not say when they really were."""
+    moments, requests = np.unique(times, return_counts=True)
+    is_burst = requests >= _MIN_BURST
+    if form.exact_times or requests[is_burst].sum() < max(_MIN_BUNCHED, len(times) / 4):
+        return
+    gaps_s = np.diff(moments[is_burst] if is_burst.sum() > 5 else moments)  # fewer may share a step by chance
+    # a spreadsheet's day numbers give minutes with a small error, or steps such as 8.64 s
+    step_s = max(np.gcd.reduce(np.rint(gaps_s * per_s).astype(np.int64)) / per_s for per_s in (1, 1000))
+    if step_s >= _COARSE_S or len(moments) == 1:
+        got = f"times in steps of {step_s:g} s" if step_s else "one time in all rows"
+        raise ValueError(
+            f"{label} must have times with seconds, got {got}, so that up to {requests.max():,} requests would arrive at once; "
+            "export them with seconds and all their digits, or set trace_format.exact_times=true if these bursts are real"
         )
-    if trace.time_unit.startswith(("ISO", "dates")) and not (times % 60.0).any() and not np.diff(times).all():
-        _LOG.warning("%s: dates have no seconds, so the requests of a minute arrive at once; save them with seconds", path)
 
 
 def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.Turn]:
@@ -329,19 +362,19 @@ def _deal(path: str | Path, count: int, trace: _Trace, *more: np.ndarray) -> lis
 def load(path: str | Path) -> np.ndarray:
     """Read a trace.
 
-    path      a name of `names`, or a file of one of the forms in docs/scenarios.md
+    path      a name of `names`, or a file of one of the forms in docs/formats.md
     returns   (requests, 3) float64: arrival (s, not falling), prompt tokens, output tokens (>= 1)
     errors    ValueError naming file, row, column, rule and value
     """
     return _read(path, TraceFormat()).values[:, :3]
 
 
-def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] | None = None) -> _Trace:
-    """Read a trace as `load` does, or until the rows are `enough`."""
+def _read(path: str | Path, form: TraceFormat, window: _Window | None = None) -> _Trace:
+    """Read a trace as `load` does. The rows after a `window` may be left out."""
     if str(path).endswith(ARRAY_SUFFIX):
         values = np.array(_array(path)[:, :3])
         return _Trace(values, list(COLUMNS), "s", np.arange(len(values)))
-    source = f"envs/wwwserve/demand/data/traces/{path}.csv" if _is_shipped(path) else str(path)
+    source = f"envs/demand/data/traces/{path}.csv" if _is_shipped(path) else str(path)
     with naming_errors(source), ExitStack() as files:
         text = open_text(path, files)
         is_json = trace_json.is_json(text)
@@ -354,7 +387,8 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
                 raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
         else:
             requests = RequestRows(header, rows, find_columns(header, form), form.format)
-            trace = _parse(header, iter(requests), separator, form, enough, is_failed=partial(_has_failed, requests))
+            trace = _parse(header, iter(requests), separator, form, window, is_failed=partial(_has_failed, requests))
+            refuse_rounded_times(trace.values[:, 0], trace.labels[0], form)
             for note in requests.notes():
                 _LOG.warning("%s: %s", source, note)
             _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
@@ -393,7 +427,7 @@ def _parse(
     rows: Iterator[Row],
     separator: str,
     form: TraceFormat,
-    enough: Callable[[_Trace], bool] | None,
+    window: _Window | None,
     *,
     is_failed: Callable[[str], bool] | None = None,
 ) -> _Trace:
@@ -412,11 +446,10 @@ def _parse(
 
     while True:
         wanted = max(_BLOCK, 2 * len(table))
-        table += itertools.islice(answered(), wanted - len(table) if enough else None)
-        if failed and not table:
-            raise ValueError(f"holds no answered request, and {len(failed)} with 0 tokens; export the token counts, too")
+        table += itertools.islice(answered(), wanted - len(table) if window else None)
         if not table:
-            raise ValueError("holds no request")
+            cause = f"answered request, and {len(failed)} with 0 tokens; export the token counts, too" if failed else "request"
+            raise ValueError(f"holds no {cause}")
         if late := [header[i] for i in find_columns(header, form).values() if i not in found.values()]:
             raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
         try:
@@ -430,8 +463,40 @@ def _parse(
             order = np.argsort(values[:, 0], kind="stable")
             disorder_s = float((np.maximum.accumulate(values[:, 0]) - values[:, 0]).max())
             trace = _Trace(values[order], labels, time_unit, order, disorder_s, providers, frozenset(failed))
-            if enough is None or len(table) != wanted or enough(trace):
+            if window is None or len(table) != wanted:
                 return trace
+            if window.is_covered_by(trace):
+                _check_rest(window.until_s, table[order[0]], answered(), labels[0], separator, _settled(form, time_unit))
+                return trace
+
+
+def _check_rest(until_s: float, first: Row, rest: Iterator[Row], label: str, separator: str, form: TraceFormat) -> None:
+    """Read only the times of the remaining rows, in bounded memory. Raises _UnsortedError if one may precede `until_s`."""
+    while block := list(itertools.islice(rest, _BLOCK)):
+        if not _are_after(until_s, [first, *block], label, separator, form):
+            raise _UnsortedError
+
+
+def _are_after(until_s: float, rows: list[Row], label: str, separator: str, form: TraceFormat) -> bool:
+    """Whether all other rows surely arrive at least so long after the first."""
+    table = [(number, [cells[0], "1", "1"]) for number, cells in rows]
+    try:
+        numbers = parse_values(table, [label, *COLUMNS[1:]], separator)[:, 0]
+        times, _ = _seconds(table, numbers, label, [], form)
+    except AmbiguousError:
+        orders = () if form.date_order else trace_dates.ORDERS
+        return bool(orders) and all(_are_after(until_s, rows, label, separator, replace(form, date_order=one)) for one in orders)
+    except ValueError:
+        return False
+    return bool(times[1:].min() - times[0] >= until_s)
+
+
+def _settled(form: TraceFormat, time_unit: str) -> TraceFormat:
+    """Return the format in which further rows read as those did whose times `time_unit` describes."""
+    unit = re.search(r"\b(s|ms|us|ns|days) \(", time_unit)
+    order = next((order for order in trace_dates.ORDERS if order in time_unit), form.date_order)
+    settled: dict[str, Any] = {"time_unit": unit[1] if unit else form.time_unit, "date_order": order}
+    return replace(form, **settled)
 
 
 def parse_block(header: list[str], rows: list[Row], separator: str, form: TraceFormat) -> tuple[np.ndarray, str, TraceFormat]:
@@ -441,10 +506,7 @@ def parse_block(header: list[str], rows: list[Row], separator: str, form: TraceF
     errors    ValueError naming the row; AmbiguousError if more rows may help
     """
     trace = _parse(header, iter(rows), separator, form, None)
-    unit = re.search(r"\b(s|ms|us|ns|days) \(", trace.time_unit)
-    order = next((order for order in trace_dates.ORDERS if order in trace.time_unit), form.date_order)
-    settled: dict[str, Any] = {"time_unit": unit[1] if unit else form.time_unit, "date_order": order}
-    return trace.values[trace.order.argsort(), :3], trace.time_unit, replace(form, **settled)
+    return trace.values[trace.order.argsort(), :3], trace.time_unit, _settled(form, trace.time_unit)
 
 
 def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
@@ -488,8 +550,7 @@ def open_text(path: str | Path, files: ExitStack) -> TextIO:
             raise ValueError(
                 f"a parquet file needs pandas and pyarrow (pip install pandas pyarrow), or save it as CSV: {error}"
             ) from None
-    encoding = "utf-16" if head.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
-    return files.enter_context(io.TextIOWrapper(data, encoding, "wwwserve.latin-1"))
+    return files.enter_context(text_stream(data))
 
 
 def _lines(text: TextIO) -> Iterator[str]:
@@ -528,15 +589,21 @@ def _possible_tables(
         rows = read(separator)
         for _, header in itertools.islice(rows, 100):
             if not is_json and "usageDetails" in header:  # Langfuse's flat inputUsage omits cache_read_input_tokens
-                nested = trace_json.with_nested_columns(header, rows)
+                nested = trace_json.with_nested_columns(header, _without_header(header, rows))
                 yield next(nested)[1], nested, separator
                 break
-            yield header, rows, separator
+            yield header, _without_header(header, rows), separator
     for separator in separators:
         rows = read(separator)
         for _, header in itertools.islice(rows, 1):
-            nested = trace_json.with_nested_columns(header, rows)
+            nested = trace_json.with_nested_columns(header, _without_header(header, rows))
             yield next(nested)[1], nested, separator
+
+
+def _without_header(header: list[str], rows: Iterator[Row]) -> Iterator[Row]:
+    """Joined files repeat their header, perhaps with a byte order mark."""
+    repeats = header.copy(), [f"\ufeff{header[0]}", *header[1:]] if header else []
+    return (row for row in rows if row[1] not in repeats)
 
 
 def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
@@ -639,6 +706,10 @@ def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str],
     first = times.min()
     if unit == "days":
         return np.round((times - first) * 86_400.0, 4), f"{unit} ({reason})"
+    if times[0] >= 1e9 * _PER_SECOND[unit] and times.max() > 100.0 * first:
+        (number, row), (other, other_row) = table[int(times.argmin())], table[int(times.argmax())]
+        got = f"{row[0]!r}, and {other_row[0]!r} in row {other}"
+        raise ValueError(f"row {number}: {label} must have one unit in all rows, got {got}; convert or remove some of them")
     if first >= 1e9 * _PER_SECOND[unit]:
         return np.round((times - first) / _PER_SECOND[unit], 6), f"Unix time in {unit} ({reason})"
     return times / _PER_SECOND[unit], f"{unit} ({reason})"
@@ -657,7 +728,7 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
         if is_neutral:
             raise ValueError(f"row {table[0][0]}: {label} is no Unix time, got {table[0][1][0]!r}; set trace_format.time_unit")
     if name == "timestamp" and "hash_ids" in others and is_whole:
-        return "ms", _BY_HASHES
+        return "ms", "inferred from integers beside hash_ids, as in Mooncake"
     if (
         SPREADSHEET_DAYS[0] <= first < SPREADSHEET_DAYS[1]
         and not is_whole
@@ -671,13 +742,14 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
         return "s", "inferred from the column's name"
     if name == "timestamp" and "request_tokens" in others:
         return "s", "inferred from the columns of BurstGPT"
-    if name != "timestamp" or (is_whole and times.any()):
+    is_sparse = np.ptp(times) > _MAX_GAP_S * max(len(times), 300)
+    if name != "timestamp" or (is_whole and times.any()) or is_sparse:
         number, row = table[int(times.argmax())]
         raise AmbiguousError(
             f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; "
             "call the column arrival_s or arrival_ms, or set trace_format.time_unit"
         )
-    return "s", _BY_FRACTIONS
+    return "s", "inferred from the fractions"
 
 
 def is_date(cell: str) -> bool:

@@ -5,11 +5,12 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.mixture import markets_of
 from wwwserve.envs.render.snapshot import Earnings, Snapshot
 from wwwserve.envs.render.terminal import Display, text
 from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_SIM, STATE
+from wwwserve.errors import warn_once
 from wwwserve.market.engine_model import ENGINE
 from wwwserve.market.observation import AT
 from wwwserve.market.provider import PROVIDER
@@ -145,3 +146,26 @@ class Renderer:
         flows = np.zeros((self.batch.providers, self.batch.providers), np.int64)
         np.add.at(flows, (jobs["origin"], jobs["executor"]), 1)
         return flows
+
+
+class Rendered:
+    """An environment with a `render_mode`, which may be assigned at any time. A subclass may list further modes in `metadata`."""
+
+    batch: Any
+    _renderer: Renderer | None = None
+    _render_mode: str | None = None
+
+    @property
+    def render_mode(self) -> str | None:
+        """None, "ansi", "human" or "rgb_array"."""
+        return self._render_mode
+
+    @render_mode.setter
+    def render_mode(self, mode: str | None) -> None:
+        if mode == self._render_mode:
+            return
+        is_own = mode not in MODES and mode in getattr(self, "metadata", {}).get("render_modes", ())
+        renderer = None if mode is None or is_own else Renderer(markets_of(self.batch)[0], mode)
+        if self._renderer is not None:
+            self._renderer.close()
+        self._renderer, self._render_mode = renderer, mode

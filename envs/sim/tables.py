@@ -9,21 +9,10 @@ import numpy as np
 
 from wwwserve.envs.demand import lengths, recorded, traces
 from wwwserve.envs.demand.curves import drawn_curves
-from wwwserve.envs.scenario import (
-    UNITS,
-    Burst,
-    Buyers,
-    Draw,
-    FrontDoor,
-    Group,
-    LowEffort,
-    OwnerLimits,
-    Scenario,
-    Wave,
-    WorkloadClass,
-)
+from wwwserve.envs.scenario import UNITS, Burst, Buyers, Draw, Group, LowEffort, Scenario, Wave, WorkloadClass
 from wwwserve.envs.sim.fleets import goodput_rps
 from wwwserve.envs.sim.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
+from wwwserve.limits import FrontDoor, OwnerLimits
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.admission import admission_mode

@@ -39,7 +39,7 @@ def who(
 def market(*groups: Group, horizon_s: float = 200.0, **changes: Any) -> Scenario:
     """A scenario of these providers in one place."""
     whole = {"horizon_s": horizon_s, "arrivals_until_s": 60.0, "decision_interval_s": 1.0, "engine_jitter": 0.0}
-    return replace(TINY, name="defects", providers=list(groups), **(whole | changes))
+    return replace(TINY, name="defects", max_idle_s=horizon_s, providers=list(groups), **(whole | changes))
 
 
 def nothing_to_check(_state: State) -> None:

@@ -8,8 +8,9 @@ import pytest
 from tests.envs.wwwserve.play import same
 from wwwserve import ConfigError, Simulation, load, market_v4, mix_policies, play, scenario, terms
 from wwwserve.agents.benchmark import entries
-from wwwserve.agents.evaluation.episodes import play_episodes, run_episodes, run_seeds
+from wwwserve.agents.evaluation.episodes import play_episodes, run_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.envs.config_files import with_overrides
 
 
@@ -129,7 +130,7 @@ def test_a_reward_function_looks_up_the_trade_of_each_step_across_resets():
 def test_evaluation_benchmark_and_play_agree_on_attainment_under_a_target():
     made = game({"env.buyers.share": 0.5, "env.limits.target_attainment": 0.99})
     simulation, policy = Simulation(env=made.scenario, market=made.terms), load("local_only")
-    attainment = run_seeds(simulation, policy, 1, FIRST_SEED).played[policy.name].metrics["slo_attainment"]
+    attainment = score(simulation, policy, 1, FIRST_SEED, record=True).evaluation.played[policy.name].metrics["slo_attainment"]
     assert entries.play(simulation, policy, 1)["attainment"] == pytest.approx(attainment, abs=1e-4)
     env = market_v4.parallel_env(made.scenario, market=made.terms)
     episode = play(policy, env, seed=FIRST_SEED)

@@ -128,10 +128,9 @@ def test_what_is_stated_wins(tmp_path, text, stated, counts):
 
 
 @pytest.mark.parametrize(("name", "bins"), [("requests", 48), ("search", 30)])
-def test_a_ramp_is_read_as_counts_and_the_summary_names_the_setting(tmp_path, name, bins):
-    table = read_counts(write(tmp_path, f"Time,{name}" + rows("{t},{sum}", SAMPLES[:bins])), CountFormat(), "agents.demand_format")
-    assert table.counts[:, 0].tolist() == [sample["sum"] for sample in SAMPLES[:bins]]
-    assert "agents.demand_format.values" in table.summary
+def test_a_short_counter_is_refused_with_the_setting_of_its_place(tmp_path, name, bins):
+    with pytest.raises(ValueError, match=r"agents\.demand_format\.values"):
+        read_counts(write(tmp_path, f"Time,{name}" + rows("{t},{sum}", SAMPLES[:bins])), CountFormat(), "agents.demand_format")
 
 
 def test_services_play_and_other_quantities_do_not(tmp_path):

@@ -36,33 +36,42 @@ def test_a_counter_plays_its_increases(tmp_path, name, minutes):
 
 
 RAMPS = {
-    "measured": np.random.default_rng(0).poisson(500 * np.arange(1, 60)),
     "curved": np.rint(900 - 800 * np.cos(np.linspace(0, 3, 90))),
     "straight": 30 + np.arange(300),
     "from a high level": 5000 + np.arange(100),
     "slowing": np.interp(np.arange(601), [0, 300, 600], [10, 3010, 3610]),
     "with jitter": 20 * np.arange(1, 400) + np.random.default_rng(0).integers(-8, 9, 399),
     "repeated": np.arange(600) % 100 * 5,
+    "frequent restarts": TRAFFIC.reshape(-1, 20).cumsum(axis=1).ravel(),
+    "restarts every six bins": TRAFFIC.reshape(-1, 6).cumsum(axis=1).ravel(),
+    "bursty": np.random.default_rng(0).gamma(0.5, 1200, 24).round().cumsum(),
+    "short": 90_000 + TRAFFIC[:10].cumsum(),
 }
 
 
-@pytest.mark.parametrize("name", ["requests", "total_requests"])
 @pytest.mark.parametrize("shape", RAMPS)
-def test_a_ramp_plays_its_values_and_the_summary_names_the_setting(tmp_path, shape, name):
-    table = read_counts(csv_file(tmp_path, **{name: RAMPS[shape]}))
-    assert table.counts[:, 0].tolist() == RAMPS[shape].tolist()
-    assert "env.recorded.values=counters" in table.summary
+def test_a_rise_that_fits_both_a_counter_and_counts_needs_the_setting(tmp_path, shape):
+    path = csv_file(tmp_path, requests=RAMPS[shape])
+    with pytest.raises(ValueError, match=r"can be a cumulative counter.*env\.recorded\.values=counters"):
+        read_counts(path)
+    assert read_counts(path, CountFormat(values="counts")).counts[:, 0].tolist() == RAMPS[shape].tolist()
 
 
-@pytest.mark.parametrize(
-    "values",
-    [TRAFFIC.reshape(-1, 20).cumsum(axis=1).ravel(), 90_000 + TRAFFIC[:10].cumsum(), 50 * np.arange(600)],
-    ids=["frequent restarts", "short", "straight"],
-)
-def test_a_counter_that_looks_like_a_ramp_needs_the_setting(tmp_path, values):
-    path = csv_file(tmp_path, requests=values)
-    assert "env.recorded.values=counters" in read_counts(path).summary
-    assert read_counts(path, CountFormat(values="counters")).counts.mean() == pytest.approx(50, rel=0.1)
+@pytest.mark.parametrize("shape", ["frequent restarts", "short"])
+def test_a_stated_counter_plays_its_increases(tmp_path, shape):
+    table = read_counts(csv_file(tmp_path, requests=RAMPS[shape]), CountFormat(values="counters"))
+    assert table.counts.mean() == pytest.approx(50, rel=0.1)
+
+
+@pytest.mark.parametrize("name", ["requests", "total_requests"])
+def test_measured_counts_that_grow_play_their_values(tmp_path, name):
+    values = np.random.default_rng(0).poisson(500 * np.arange(1, 60))
+    assert read_counts(csv_file(tmp_path, **{name: values})).counts[:, 0].tolist() == values.tolist()
+
+
+def test_a_counter_of_four_rows_is_refused(tmp_path):
+    with pytest.raises(ValueError, match="cumulative counter"):
+        read_counts(csv_file(tmp_path, requests=5000 + TRAFFIC[:4].cumsum()))
 
 
 def test_a_nameless_sum_with_restarts_is_refused(tmp_path):
@@ -70,10 +79,11 @@ def test_a_nameless_sum_with_restarts_is_refused(tmp_path):
         read_counts(nameless_answer(tmp_path, np.arange(60) % 6 * 200))
 
 
-def test_nameless_fractions_are_counts_and_warn_at_their_true_size(tmp_path, caplog):
+def test_nameless_fractions_have_a_shape_but_no_true_size(tmp_path):
     source = str(nameless_answer(tmp_path, [1.5] * 10))
-    assert recorded.factors(recorded.RecordedDemand(source, normalize=False), 1, 600) == pytest.approx(1.5 / 300)
-    assert "env.recorded.values=rates" in caplog.text
+    assert recorded.factors(recorded.RecordedDemand(source), 1, 600) == pytest.approx(1.0)
+    with pytest.raises(ValueError, match=r"env\.recorded\.values=counts or rates"):
+        recorded.factors(recorded.RecordedDemand(source, normalize=False), 1, 600)
 
 
 def test_gauges_beside_services_are_left_out(tmp_path):

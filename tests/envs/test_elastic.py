@@ -11,7 +11,7 @@ import yaml
 from tests.envs.small_market import PROFILES, market, who
 from tests.market.rows import one
 from wwwserve import Simulation, scenario, terms
-from wwwserve.agents.policies.rules import within_mask
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.conf import ConfigError, load
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket

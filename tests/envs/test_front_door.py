@@ -9,11 +9,12 @@ import pytest
 
 import wwwserve
 from tests.envs.small_market import every_request_is_somewhere
+from wwwserve.agents.baselines.fleet_rules import CEILING
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import play_episodes
-from wwwserve.agents.policies.fleet_rules import CEILING
 from wwwserve.conf import ConfigError
-from wwwserve.envs.scenario import Demand, FrontDoor, Group, WorkloadClass
+from wwwserve.envs.scenario import Demand, Group, WorkloadClass
+from wwwserve.limits import FrontDoor
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.power import RELEASE

@@ -7,11 +7,12 @@ import pytest
 
 from benchmarks import overload
 from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, TARGET, simulation_of
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario, terms
-from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.limits import OwnerLimits
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.provider import RELEASED, SERVING, STARTING
@@ -25,7 +26,9 @@ def market(name, **settings):
 
 
 def means(simulation, policy, episodes=2):
-    [result] = run_seeds(simulation, load(policy) if isinstance(policy, str) else policy, episodes, 7).played.values()
+    [result] = score(
+        simulation, load(policy) if isinstance(policy, str) else policy, episodes, 7, record=True
+    ).evaluation.played.values()
     return {name: values.mean() for name, values in result.metrics.items()}
 
 
@@ -106,6 +109,13 @@ def test_high_prices_cost_only_buyers_without_a_target_their_attainment():
 
 def test_a_target_does_not_make_local_only_trade():
     assert means(market("12-reasoning"), "local_only")["delegated_share"] == 0.0
+
+
+def test_a_policy_among_local_only_is_refused_a_target_that_it_would_lose():
+    simulation = market("12-reasoning")
+    mixed = mix_policies(load("local_only"), {0: load("always_on")}, simulation.env.population)
+    with pytest.raises(ConfigError, match="always_on would lose its target"):
+        make_batch(simulation, mixed, 0, range(1), record=False)
 
 
 def test_limits_without_a_target_ignore_the_price_check():

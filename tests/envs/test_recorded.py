@@ -1,16 +1,17 @@
 """Recorded demand: the bundled days, users' files, and the episodes that follow them."""
 
+from dataclasses import replace
 from pathlib import Path
-from pkgutil import resolve_name
 
 import numpy as np
 import pytest
 
-from wwwserve import ConfigError, RunConfig, Simulation, configure, load, scenario, terms
-from wwwserve.agents.evaluation.episodes import play_episodes
-from wwwserve.conf.validation import warn_once
+from wwwserve import ConfigError, RunConfig, Simulation, configure, evaluate, load, parallel_env, play, scenario, terms
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs.config_files import with_overrides
 from wwwserve.envs.demand import recorded
+from wwwserve.errors import warn_once
 
 
 def write(folder: Path, text: str) -> str:
@@ -25,9 +26,33 @@ def test_bundled_training_and_test_days_are_whole_and_disjoint():
     assert [day.counts.shape for day in recorded.days("servegen_m_small_clients", "test")] == [(144, 16)] * 2
 
 
+@pytest.mark.parametrize("saved_split", [b'"test"', b"null"], ids=["today", "0.17.0"])
+def test_a_state_continues_on_its_days_until_a_reset_with_a_seed(saved_split):
+    def market(split):
+        short = {"env.horizon_s": 600, "env.arrivals_until_s": 600, "env.recorded.split": split}
+        env, open_market = with_overrides(scenario("recorded"), terms("open"), short)
+        return Simulation(env=env, market=open_market).batch(seed=1)
+
+    def played(batch):
+        for _ in range(3):
+            batch.step(np.full((1, batch.providers, 4), [4, 1, 4, 2]))
+        return batch.observations.tolist()
+
+    saved, restored = market("test"), market(None)
+    state = saved.save()
+    state["settings"] = np.array(state["settings"].item().replace(b'split": "test"', b'split": ' + saved_split))
+    with pytest.raises(ValueError, match="env.recorded.split"):
+        market("train").restore(state)
+    restored.restore(state)
+    assert played(restored) == played(saved)
+    restored.reset(1)
+    assert played(restored) == played(market(None)) != played(market("test"))
+
+
 def test_the_last_whole_days_of_a_file_are_held_out(tmp_path):
     file = write(tmp_path, "hour,requests\n" + "".join(f"{hour},{hour // 24}\n" for hour in range(7 * 24 + 5)))
-    assert [[day.counts.mean() for day in recorded.days(file, split)] for split in ("train", "test")] == [[0, 1, 2, 3, 4], [5, 6]]
+    splits = [recorded.days(file, split, CountFormat(values="counts")) for split in ("train", "test")]
+    assert [[day.counts.mean() for day in days] for days in splits] == [[0, 1, 2, 3, 4], [5, 6]]
 
 
 @pytest.mark.parametrize(
@@ -72,6 +97,10 @@ def simulation(name, overrides):
     return Simulation(env=env, market=market)
 
 
+def evaluated(settings):
+    return make_batch(settings, load("always_on"), 0, range(1), record=False)
+
+
 def test_columns_drive_providers_in_true_time_and_repeat_with_a_warning(tmp_path, caplog):
     source = write(tmp_path, "t_s,a,b,c\n0,1000,0,9\n300,0,400,9")
     overrides = {"recorded": {"source": source, "columns": ["a", "b"], "normalize": False, "start_s": 300}}
@@ -106,7 +135,7 @@ def test_a_run_trains_and_evaluates_on_different_days_of_a_file_beside_its_scena
     write(tmp_path, "hour,a\n0,1\n24,4")
     (tmp_path / "own.yaml").write_text("defaults: [recorded]\nrecorded: {source: counts.csv}")
     run = configure(RunConfig, [f"env={tmp_path / 'own.yaml'}", "agents.networks=1"])
-    assert [np.mean(batch.world.wave) for batch in (run.training_batch(0, 1), run.batch())] == pytest.approx([1.0, 4.0])
+    assert [np.mean(batch.world.wave) for batch in (run.training_batch(0, 1), evaluated(run))] == pytest.approx([1.0, 4.0])
 
 
 @pytest.mark.parametrize(
@@ -120,30 +149,46 @@ def test_an_unknown_recording_or_column_suggests_the_nearest(key, value, meant):
 @pytest.mark.parametrize(
     ("name", "keys", "cause"),
     [
-        ("tiny", ["horizon_s", "arrivals_until_s"], "providers.1.demand.schedule"),
+        ("tiny", ["horizon_s", "arrivals_until_s"], "providers.0.demand.schedule"),
         ("waves", ["horizon_s"], "arrivals_until_s"),
         ("trace-azure", ["horizon_s", "arrivals_until_s"], "providers.0.demand.trace"),
     ],
 )
-def test_demand_that_ends_before_the_episode_is_reported(name, keys, cause, caplog):
-    simulation(name, {})
-    assert not caplog.text
-    simulation(name, dict.fromkeys(keys, 4800))
-    assert f"env.{cause}:" in caplog.text
+def test_demand_that_ends_before_the_episode_is_refused(name, keys, cause):
+    with pytest.raises(ConfigError, match=f"env.{cause} must"):
+        simulation(name, dict.fromkeys(keys, 4800))
+    with pytest.raises(ValueError, match=f"env.{cause} must"):
+        Simulation(env=replace(scenario(name), **dict.fromkeys(keys, 4800)), market=terms("open"))
 
 
-@pytest.mark.parametrize("interface", ["gym:MarketVectorEnv", "sb3:MarketVecEnv"])
-@pytest.mark.parametrize("split", [None, "train"])
-def test_vector_environments_warn_of_test_days(interface, split, caplog):
-    resolve_name(f"wwwserve.envs.{interface}")(simulation("recorded", {"recorded.split": split}).batch())
-    assert ("playing the test days" in caplog.text) == (split is None)
+@pytest.mark.parametrize(("name", "until_s"), [("waves", 2400), ("trace-azure", 4800)])
+def test_an_episode_may_idle_as_long_as_it_states(name, until_s):
+    assert simulation(name, {"horizon_s": 4800, "arrivals_until_s": until_s, "max_idle_s": 4300}).env.horizon_s == 4800
 
 
-@pytest.mark.parametrize(("preset", "key"), [("reserve", "agents.demand"), ("provider_v3", "drawn_markets.demand")])
-@pytest.mark.long
-def test_drawn_markets_read_counts_as_stated(tmp_path, preset, key):
-    source = write(tmp_path, "hour,a\n0,1\n1,1\n9,1")
-    overrides = [f"preset={preset}", f"{key}={source}"]
-    with pytest.raises(ConfigError, match=f"{key}_format.gaps=zero"):
-        configure(RunConfig, overrides)
-    configure(RunConfig, [*overrides, f"{key}_format.gaps=zero"])
+@pytest.mark.parametrize(
+    ("name", "overrides", "cause"),
+    [
+        ("trace-azure", {"providers.0.demand.trace": "servegen-reasoning"}, "raise workloads.chat.max_tokens"),
+        ("waves", {"providers.0.demand.trace": "servegen-reasoning"}, "min_providers must be null"),
+    ],
+)
+def test_an_inherited_value_that_changes_recorded_demand_is_refused(name, overrides, cause):
+    with pytest.raises(ConfigError, match=cause):
+        simulation(name, overrides)
+
+
+@pytest.mark.parametrize(("split", "trained", "scored"), [(None, 1.0, 4.0), ("train", 1.0, 1.0), ("test", 4.0, 4.0)])
+def test_only_evaluations_get_the_test_days_unasked(tmp_path, split, trained, scored):
+    source = write(tmp_path, "hour,a\n0,1\n24,4")
+    short = simulation("recorded", {"recorded": {"source": source, "split": split}, "horizon_s": 400, "arrivals_until_s": 400})
+    env, made = parallel_env(short.env), []
+
+    def make(**arguments):
+        made.append(short.batch(record=True, autoreset=False, **arguments))
+        return made[-1]
+
+    play("always_on", env)
+    evaluate(make, ["always_on"], 2, 0)
+    batches = env.own_batch, short.batch(), env.batch, evaluated(short), *made
+    assert [np.mean(batch.world.wave) for batch in batches] == pytest.approx([trained] * 2 + [scored] * 3)

@@ -102,6 +102,8 @@ def test_a_trained_policy_exports_with_its_selection_and_warm_starts(learner, tm
     overrides = ["env=buyers", "market=fine-prices", f"agents={learner}", "agents.networks=4", "agents.steps=512"]
     overrides += ["agents.heads=[price]", "agents.fixed_levels.forward=0", "agents.entries=[peers_markup,markup]"]
     run = configure(RunConfig, overrides)
-    folder = wwwserve.export(train_stages(run, 1, 1)[-1].policy, tmp_path / "policy", price_levels=run.market.markups)
+    folder = wwwserve.export(
+        train_stages(run, 1, 1)[-1].policy, tmp_path / "policy", price_levels=run.market.markups, check_environment=False
+    )
     assert_learns_only_prices(folder)
     train_stages(configure(RunConfig, [*overrides, f"agents.warm_start={folder}"]), 1, 1)

@@ -11,9 +11,9 @@ from wwwserve.agents.evaluation.episodes import Settings, play_episodes
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError, names
 from wwwserve.conf.compose import configure
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.envs.scenario import Demand
+from wwwserve.errors import warn_once
 
 AGENTS = replace(scenario("coding-agents"), decision_interval_s=60.0)
 HEADER = "arrival_s,prompt_tokens,output_tokens,session"
@@ -88,13 +88,15 @@ def test_an_objective_that_an_idle_engine_misses_is_named_by_its_key(caplog, set
     assert message.startswith(f"env.workloads.agent.{setting.replace('=', ' is ')},") and f"needs {needed}" in message
 
 
-@pytest.mark.parametrize(("row", "text"), [("0,10,16384,a", "8192 tokens, which drops 50%"), ("0,783616,1,a", "391808 tokens")])
-def test_a_trace_that_loses_many_tokens_warns(tmp_path, caplog, row, text):
+@pytest.mark.parametrize(("row", "limit"), [("0,10,16384,a", 8192), ("0,783616,1,a", 391808)])
+def test_a_trace_loses_many_tokens_only_under_truncate(tmp_path, row, limit):
     (tmp_path / "t.csv").write_text(f"{HEADER}\n{row}")
     group = replace(AGENTS.providers[0], count=1, demand=Demand("requests_per_s", trace=str(tmp_path / "t.csv")))
-    outcomes = played(replace(AGENTS, providers=[group]), "local_only")[0].outcomes()
-    assert int(text.split()[0]) in outcomes[["prompt_tokens", "output_tokens"]].item()
-    assert sum(text in message for message in caplog.messages) == 1
+    world = replace(AGENTS, providers=[group])
+    with pytest.raises(ValueError, match=f"got 50%, since .* truncated to {limit};"):
+        played(world, "local_only")
+    world = replace(world, workloads={"agent": replace(world.workloads["agent"], truncate=True)})
+    assert limit in played(world, "local_only")[0].outcomes()[["prompt_tokens", "output_tokens"]].item()
 
 
 @pytest.mark.long
@@ -117,7 +119,7 @@ def test_a_prefix_cache_that_runs_out_of_entries_before_memory_warns_once(tmp_pa
     def run(prompt_tokens):
         (tmp_path / "t.csv").write_text("\n".join([HEADER, *(f"{k / 10},{prompt_tokens},1,{k}" for k in range(600))]))
         demand = Demand("requests_per_s", trace=str(tmp_path / "t.csv"), sessions=True)
-        world = replace(AGENTS, providers=[replace(AGENTS.providers[0], count=1, demand=demand)])
+        world = replace(AGENTS, providers=[replace(AGENTS.providers[0], count=1, demand=demand)], max_idle_s=3600.0)
         batch = Simulation(env=world, market=terms("quotes")).batch(compiled=compiled)
         for _ in range(3):
             batch.step(np.zeros((1, 1, 3), int))

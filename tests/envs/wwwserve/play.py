@@ -41,7 +41,7 @@ def scenario_of(name: str) -> Scenario:
         groups = [_as(groups[0], 4, 1.0, None), _as(groups[0], 1, 0.0, None), _as(groups[0], 3, 0.6, "ring")]
     if name == ELASTIC:
         groups = [replace(groups[0], count=6, releasable=0.7)]
-    return replace(calm, providers=groups, horizon_s=400.0, arrivals_until_s=400.0)
+    return replace(calm, providers=groups, horizon_s=400.0, arrivals_until_s=300.0)
 
 
 def _as(group: Group, count: int, engine: float, coalition: str | None) -> Group:
@@ -62,7 +62,7 @@ def terms_of(name: str) -> MarketConfig:
         return replace(config_files.terms("reference_code"), duel_timeout_s=60.0)
     if name == ROUGH:
         return replace(config_files.terms("wwwserve"), duel_rate=0.5, duel_timeout_s=60.0)
-    if name in {"fleets", "providers", "reserve"} or name.endswith("-limits"):
+    if name in {"fleets", "providers", "nodes", "reserve"} or name.endswith("-limits"):
         return config_files.terms(ELASTIC)
     return config_files.terms(name if name in ("wwwserve", ELASTIC) else "paper")
 

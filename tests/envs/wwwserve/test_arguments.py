@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import wwwserve
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 from wwwserve.reward_parts import RewardParts
 
 

@@ -1,6 +1,4 @@
-"""An assignment to an environment applies, is refused, or warns."""
-
-from unittest.mock import patch
+"""An assignment to an environment applies, or is refused."""
 
 import pytest
 
@@ -19,14 +17,24 @@ ENVIRONMENTS = {
 
 
 @pytest.mark.parametrize("kind", ENVIRONMENTS)
-def test_a_changed_render_mode_gets_a_warning_and_is_stored(kind):
+def test_an_assigned_render_mode_applies(kind):
     env = ENVIRONMENTS[kind]()
-    with pytest.warns(UserWarning, match="render_mode is fixed") as caught:
-        env.render_mode = None  # no change
-        env.render_mode = "ansi"
-    assert (env.render_mode, [warning.filename for warning in caught]) == ("ansi", [__file__])
-    del env.render_mode
-    assert getattr(env, "render_mode", None) is None
+    env.reset()
+    env.render_mode = "ansi"
+    assert "tiny" in str(env.env_method("render") if kind == "sb3" else env.render())
+    with pytest.raises(ValueError, match="render_mode must be one of"):
+        env.render_mode = "video"
+    env.render_mode = None
+    assert env.render_mode is None
+
+
+@pytest.mark.parametrize(("kind", "name"), [("provider", "provider"), ("parallel", "selection")])
+def test_a_setting_that_cannot_apply_later_is_refused(kind, name):
+    env = ENVIRONMENTS[kind]()
+    before = getattr(env, name)
+    with pytest.raises(AttributeError, match=f"{name} cannot be changed; make a new environment"):
+        setattr(env, name, 2)
+    assert getattr(env, name) == before
 
 
 @pytest.mark.parametrize("kind", [*ENVIRONMENTS, "batch"])
@@ -38,18 +46,6 @@ def test_a_program_may_keep_and_delete_its_own_attributes_and_read_all_that_dir_
         setattr(env, name, 1)
         delattr(env, name)
     assert [name for name in dir(env) if not name.startswith("__") and not hasattr(env, name)] == []
-
-
-@pytest.mark.parametrize(
-    ("kind", "name", "value"),
-    [("aec", "max_cycles", 3), ("provider", "others", "paper"), ("batch", "supervisor", 1), ("batch", "is_restored", 1)],
-)
-def test_a_property_can_be_patched_like_an_attribute(kind, name, value):
-    env = make("tiny") if kind == "batch" else ENVIRONMENTS[kind]()
-    before = repr(getattr(env, name))
-    with patch.object(env, name, value):
-        assert getattr(env, name) == value
-    assert repr(getattr(env, name)) == before
 
 
 @pytest.mark.parametrize("name", ["scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"])
@@ -71,11 +67,8 @@ def test_max_cycles_applies_through_the_order_check():
     assert all(env.truncations.values())
 
 
-@pytest.mark.filterwarnings("error:.*is fixed")
-def test_a_subclass_may_change_its_render_mode():
+def test_a_subclass_may_have_a_render_mode_of_its_own():
     class Own(wwwserve.MarketParallelEnv):
-        def __init__(self, scenario):
-            super().__init__(scenario)
-            self.render_mode = "own"
+        metadata = wwwserve.MarketParallelEnv.metadata | {"render_modes": ["own"]}
 
-    assert Own("tiny").render_mode == "own"
+    assert Own("tiny", render_mode="own").render_mode == "own"

@@ -72,7 +72,7 @@ def _quiet(capsys: pytest.CaptureFixture[str]) -> Iterator[None]:
 def test_a_scenario_passes_pettingzoos_own_tests(name: str) -> None:
     scenario = config_files.scenario(name)
     market = {"market": "open"} if scenario.limits.target_attainment else {"market": "elastic"} if scenario.front_door else {}
-    by_turns, parallel = partial(env, name, **market), partial(parallel_env, name, **market)
+    by_turns, parallel = (partial(make, name, fixed_tables=False, **market) for make in (env, parallel_env))
     parallel_api_test(parallel(max_cycles=12), num_cycles=30)
     parallel_api_test(parallel(max_cycles=4, actions="flat"), num_cycles=30)
     api_test(by_turns(max_cycles=5, **PLAIN), num_cycles=12)
@@ -244,7 +244,7 @@ def test_a_masked_level_is_refused_on_request() -> None:
 
 def test_a_scenario_is_given_by_the_path_of_a_file(tmp_path: Path) -> None:
     file = tmp_path / "mine.yaml"
-    file.write_text("defaults: [tiny]\nname: mine\nhorizon_s: 90\n")
+    file.write_text("defaults: [tiny]\nname: mine\nhorizon_s: 90\nmax_idle_s: 45\n")
     for scenario in (file, str(file)):
         assert parallel_env(scenario, decision_interval_s=30).batch.steps_per_episode == 3
 

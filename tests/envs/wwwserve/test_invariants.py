@@ -167,7 +167,7 @@ def test_a_trace_goes_on_where_the_clock_stands_after_a_crash(tmp_path: Path) ->
         replace(group, demand=replace(group.demand, trace=str(trace)), availability=replace(group.availability, mtbf_s=60.0))
         for group in whole.providers
     ]
-    batch = run_watched(replace(whole, providers=groups))
+    batch = run_watched(replace(whole, providers=groups, min_providers=None))
     assert 0 < int(batch.totals()["arrived"].sum()) < 2 * 1600
 
 

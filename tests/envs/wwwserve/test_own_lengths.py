@@ -14,9 +14,9 @@ from wwwserve.agents.fingerprint import fingerprint
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import scenario, terms, with_overrides
 from wwwserve.envs.demand import lengths, trace_lengths
+from wwwserve.errors import warn_once
 
 KEY = "env.workloads.batch.lengths"
 NUMBERS = {"prompt_median": 1700, "prompt_p95": 5100, "output_median": 3, "output_p95": 20}
@@ -131,9 +131,13 @@ def test_an_oversized_gzip_file_is_refused_before_it_is_read(tmp_path, monkeypat
         lengths.resolve(tmp_path / "log.gz")
 
 
-def test_truncation_is_allowed_and_reported(mine, caplog):
-    configure(Settings, [f"env={mine}", f"{KEY}={{prompt_median:9,prompt_p95:1e6,output_median:900,output_p95:5000}}"], "evaluate")
-    assert "plays median 900, p95 4096" in caplog.text and "prompts are truncated" in caplog.text
+@pytest.mark.parametrize(("prompt_p95", "output_p95", "remedy"), [(1e6, 1000, "more KV cache"), (90, 9000, "batch.max_tokens")])
+def test_limits_that_cut_many_tokens_need_truncate(mine, prompt_p95, output_p95, remedy):
+    stated = {KEY: {"prompt_median": 9, "prompt_p95": prompt_p95, "output_median": 900, "output_p95": output_p95}}
+    with pytest.raises(ConfigError, match=f"must keep 95% of the .*{remedy}.*, or set workloads.batch.truncate=true"):
+        with_overrides(scenario(mine), terms("wwwserve"), stated)
+    env, _ = with_overrides(scenario(mine), terms("wwwserve"), stated | {"env.workloads.batch.truncate": True})
+    assert env.workloads["batch"].max_tokens == 4096
 
 
 def test_a_card_replaces_a_deleted_log(mine, tmp_path):

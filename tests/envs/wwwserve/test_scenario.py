@@ -1,7 +1,7 @@
 """Scenarios: what ships can be played, and every error is refused with its place, rule, value and way out."""
 
 import copy
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -226,3 +226,10 @@ def test_controllers_of_slots_are_set_and_reset_one_by_one() -> None:
     batch.set_controller("paper")
     batch.set_controller("policy", None, [0, 2])
     assert pinned() == [nobody[0], [1] * batch.providers, nobody[0]]
+
+
+def test_replaced_slots_size_their_table_unless_its_size_is_fixed() -> None:
+    tiny = config_files.scenario("tiny")
+    assert replace(tiny, request_slots=999).max_requests == 999
+    assert replace(replace(tiny, max_requests=64), request_slots=999).max_requests == 64
+    assert type(asdict(tiny)["max_requests"]) is int

@@ -122,11 +122,11 @@ def test_a_trace_is_read_as_meant(tmp_path: Path, form: str) -> None:
 
 
 @pytest.mark.parametrize(("first_s", "arrivals"), [(5, range(5, 20)), (8_640_000, range(20))])
-def test_a_trace_is_read_once_as_far_as_it_is_played_and_a_late_one_from_its_start(
+def test_a_trace_is_read_once_and_a_late_one_from_its_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_s: int, arrivals: range
 ) -> None:
     monkeypatch.setattr(traces, "_BLOCK", 4)
-    file = str(write(tmp_path, HEAD + "".join(f"{first_s + i},1,1\n" for i in range(40)) + "never,read\n"))
+    file = str(write(tmp_path, HEAD + "".join(f"{first_s + i},1,1\n" for i in range(40)) + "9999999,never,checked\n"))
     [rows] = traces.played_rows(file, 1, 20.0)
     assert rows[:, 0].tolist() == list(arrivals) and traces.played_rows(file, 1, 20.0)[0] is rows
     write(tmp_path, SAMPLE)
@@ -160,6 +160,11 @@ def test_a_given_block_size_counts_and_misfits_warn(tmp_path: Path, caplog: pyte
     assert sessions(tmp_path, rows, TraceFormat(block_tokens=500)) == [[1, 0], [1, 1000]] and not caplog.messages
     sessions(tmp_path, rows, TraceFormat(block_tokens=16))
     assert "2 prompts do not fit hash blocks of 16 tokens" in caplog.text
+
+
+def test_hashes_that_fit_no_usual_block_size_need_the_setting(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match=r"set trace_format\.block_tokens"):
+        sessions(tmp_path, [{"input_length": 3000, "hash_ids": list(range(30))}])
 
 
 @pytest.mark.parametrize(
@@ -367,19 +372,55 @@ def test_reading_goes_on_while_rows_of_the_episode_may_follow(tmp_path: Path, mo
     assert traces.played_rows(str(file), 1, 3.0)[0][:, 0].tolist() == [0, 1, 2]
 
 
+@pytest.mark.parametrize("header", ["", HEAD, "\ufeff" + HEAD], ids=["rows", "header", "byte order mark"])
+def test_joined_logs_play_all_their_requests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, header: str) -> None:
+    monkeypatch.setattr(traces, "_BLOCK", 4)
+    first, second = ("".join(f"{at + offset},1,1\n" for at in range(50)) for offset in (0, 0.5))
+    assert traces.played_rows(str(write(tmp_path, HEAD + first + header + second)), 1, 2.0)[0][:, 0].tolist() == [0, 0.5, 1, 1.5]
+
+
+def test_a_doubtful_time_unit_is_refused(tmp_path: Path) -> None:
+    text = MOONCAKE.replace(" 80,", " 2666.7,")
+    with pytest.raises(ValueError, match=r"seconds or milliseconds.*trace_format\.time_unit"):
+        traces.played_rows(str(write(tmp_path, text)), 1, 900.0)
+
+
+def test_joined_logs_in_seconds_and_milliseconds_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match="row 2: timestamp must have one unit in all rows"):
+        traces.load(write(tmp_path, times("1900000000", "1900000001", "1900000000500")))
+
+
+ROUNDED = {
+    "minutes": (HEAD, lambda at: f"2030-01-07 09:{at // 60:02}"),
+    "hours": (HEAD, lambda at: f"2030-01-07 {at // 100:02}:00:00"),
+    "one day": (HEAD, lambda _: "2030-01-07"),
+    "tens of seconds": (HEAD, lambda at: at // 10 * 10),
+    "few digits": (HEAD, lambda at: f"{1_894_000_000 + at:.7E}"),
+    "day numbers": (HEAD.replace("arrival_s", "arrival_days"), lambda at: f"{47_490 + at / 86_400:.4f}"),
+}
+
+
+@pytest.mark.parametrize("name", ROUNDED)
+def test_times_that_bunch_requests_are_refused_unless_they_are_exact(tmp_path: Path, name: str) -> None:
+    header, time = ROUNDED[name]
+    file = str(write(tmp_path, header + "".join(f"{time(at)},1,1\n" for at in range(600))))
+    with pytest.raises(ValueError, match=r"must have times with seconds.*trace_format\.exact_times"):
+        traces.played_rows(file, 1, 1e5)
+    assert len(traces.played_rows(file, 1, 1e5, form=TraceFormat(exact_times=True))[0]) == 600
+
+
 @pytest.mark.parametrize(
-    ("text", "words"),
-    [
-        (MOONCAKE.replace(" 80,", " 2666.7,"), "read in seconds, only 1 of 3 requests are played; set trace_format.time_unit"),
-        (MOONCAKE.replace("1234500", "600"), "read in milliseconds, all requests arrive within 0.6 s"),
-        (HEAD + "800,1,1\n0,1,1\n", "out of order by up to 800 s"),
-        (times("5/10/2024 9:30", "5/10/2024 9:30", "5/10/2024 9:31"), "dates have no seconds"),
-    ],
+    "arrivals",
+    [np.arange(600) // 30, np.arange(600) * 60, np.random.default_rng(0).integers(5, 90, 60).cumsum().repeat(10)],
+    ids=["busy whole seconds", "one a minute", "parallel calls"],
 )
-def test_a_doubtful_reading_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture, text: str, words: str) -> None:
-    traces.played_rows(str(write(tmp_path, text)), 1, 900.0)
-    [message] = caplog.messages
-    assert words in message
+def test_whole_seconds_are_read(tmp_path: Path, arrivals: np.ndarray) -> None:
+    assert traces.load(write(tmp_path, HEAD + "".join(f"{at},1,1\n" for at in arrivals)))[:, 0].tolist() == arrivals.tolist()
+
+
+def test_a_few_batches_among_other_requests_are_no_rounding(tmp_path: Path) -> None:
+    arrivals = sorted([*range(0, 900, 11), *[100, 170, 800] * 30])
+    assert traces.load(write(tmp_path, HEAD + "".join(f"{at},1,1\n" for at in arrivals)))[:, 0].tolist() == arrivals
 
 
 def test_a_bad_owner_is_refused(tmp_path: Path) -> None:

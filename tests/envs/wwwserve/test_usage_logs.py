@@ -126,7 +126,10 @@ def test_a_report_of_sums_gives_lengths_but_no_trace(log, name):
 
 def test_cache_fields_may_first_appear_late(tmp_path):
     plain = {"arrival_s": 0, "usage": {"input_tokens": 1500, "output_tokens": 200}}
-    assert_requests(write(tmp_path / "log.jsonl", [plain] * 2100 + [plain | USAGES["anthropic"]]), 2101)
+    assert_requests(
+        write(tmp_path / "log.jsonl", [plain | {"arrival_s": second} for second in range(2100)] + [plain | USAGES["anthropic"]]),
+        2101,
+    )
 
 
 def test_each_model_of_a_gateway_has_its_own_convention(tmp_path):
@@ -203,8 +206,8 @@ VALUES = [
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))])
 def test_one_more_column_changes_nothing_unless_the_manual_lists_it_as_an_input(tmp_path, seed):
     draw = random.Random(seed)
-    manual = Path(__file__).parents[3].joinpath("docs/scenarios.md").read_text("utf-8")
-    inputs = manual.partition("## Request traces")[2].partition("###")[0]
+    manual = Path(__file__).parents[3].joinpath("docs/formats.md").read_text("utf-8")
+    inputs = manual.partition("## Request logs")[2].partition("###")[0]
     tokens = [(draw.choice([512, 900]), draw.randint(1, 300)) for _ in range(10)]
     names = draw.choice([traces.COLUMNS, ("arrival_s", "input_tokens", "output_tokens"), ("arrival_s", *TOKENS)])
     plain = [dict(zip(names, (index // 2, *tokens[index // 4]), strict=True)) for index in range(40)]

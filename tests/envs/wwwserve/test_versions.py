@@ -364,6 +364,12 @@ DIGESTS_OF_0_14_0 = [
 
 
 @pytest.fixture
+def former_default_provider(monkeypatch):
+    """New episodes hand over to today's. With that of their release, they are as they were."""
+    monkeypatch.setattr("wwwserve.agents.policies.handover.OPEN_POLICY", "ppo_provider_v4")
+
+
+@pytest.fixture
 def data_of_0_14_0(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with tarfile.open(ROOT / "tests/released/d03723b/data.tar.gz") as archive:
@@ -372,7 +378,7 @@ def data_of_0_14_0(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("file", "market", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_14_0)
 @pytest.mark.long
-@pytest.mark.usefixtures("data_of_0_14_0")
+@pytest.mark.usefixtures("data_of_0_14_0", "former_default_provider")
 def test_policies_served_as_trained_and_logs_of_replicas_play_as_in_0_14_0(file, market, overrides, seed, policy, digest, sums):
     arguments = {"scenario": file, "market": market, "overrides": overrides}
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
@@ -409,7 +415,7 @@ def data_of_0_15_0(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("file", "overrides", "seed", "policy", "others", "digest", "sums"), DIGESTS_OF_0_15_0)
 @pytest.mark.long
-@pytest.mark.usefixtures("data_of_0_15_0")
+@pytest.mark.usefixtures("data_of_0_15_0", "former_default_provider")
 def test_flat_actions_and_the_advised_limit_play_as_in_0_15_0(file, overrides, seed, policy, others, digest, sums):
     arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
     episode = Episode(arguments=arguments, seed=seed, policy=policy, others=others)
@@ -450,7 +456,7 @@ def data_of_0_16_0(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_16_0)
 @pytest.mark.long
-@pytest.mark.usefixtures("data_of_0_16_0")
+@pytest.mark.usefixtures("data_of_0_16_0", "former_default_provider")
 def test_buyers_with_and_without_the_price_check_play_as_in_0_16_0(file, overrides, seed, policy, digest, sums):
     arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
     episode = Episode(arguments=arguments, seed=seed, policy=policy, others=EXPENSIVE_PEERS if overrides else {})
@@ -485,7 +491,7 @@ def data_of_0_17_0(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_17_0)
 @pytest.mark.long
-@pytest.mark.usefixtures("data_of_0_17_0")
+@pytest.mark.usefixtures("data_of_0_17_0", "former_default_provider")
 def test_policies_trained_among_rivals_play_as_in_0_17_0(file, overrides, seed, policy, digest, sums):
     arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
