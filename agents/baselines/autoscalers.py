@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.baselines.rules import specialist_with_quotes, unsquash, within_mask
 from wwwserve.agents.policies.interface import warn_without_market
 from wwwserve.agents.policies.price_head import with_assumed_prices
-from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash, within_mask
 from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE_LEVELS
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import AT, OBSERVATION_SIZE

@@ -1,13 +1,11 @@
 """Policies without a network: constant levels, hand-written rules and random actions."""
 
-import warnings
-from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import ClassVar
 
 import numpy as np
 
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.policies.adapters import without_release
 from wwwserve.agents.policies.interface import (
     HEADS,
@@ -21,7 +19,6 @@ from wwwserve.agents.policies.interface import (
 )
 from wwwserve.agents.policies.price_head import at_fixed_markup, has_prices
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.agents.policies.rules import within_mask
 from wwwserve.market.action import LEVELS, NOOP, PRICE, level_count
 
 
@@ -66,7 +63,7 @@ class ConstantPolicy:
 
 
 class MarketRules(ConstantPolicy):
-    """Stands idle for rules that the market itself plays, since they need what no observation holds."""
+    """Stands in for rules that the market itself plays, since they need what no observation holds."""
 
     def __init__(self, name: str, way: str) -> None:
         """Take how a loop of one's own lets the market play them."""
@@ -74,23 +71,18 @@ class MarketRules(ConstantPolicy):
         self._way = way
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
-        """See Policy.act: idle, with a warning."""
-        warnings.warn(
+        """Raise PolicyError: idle levels would be scored as those of the rules."""
+        raise PolicyError(
             f"{self.name}: these rules run inside the market and produce no actions: {self._way}, "
-            "or compare policies by wwwserve.evaluate",
-            stacklevel=2,
+            "or use wwwserve.play or wwwserve.evaluate"
         )
-        return super().act(observation, mask)
 
 
 class RulePolicy(ConstantPolicy):
     """Applies a hand-written rule; a masked level becomes 0."""
 
-    decisions = 0  # in all episodes
-    decisions_by_name: ClassVar[Counter[str]] = Counter()  # of all objects in this process
-
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
-        """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
+        """Take a rule of wwwserve.agents.baselines.rules: observation, and s since the episode began -> levels."""
         super().__init__(name, releases=False)
         self.rule = rule
         self._control_s = 0.0
@@ -103,8 +95,6 @@ class RulePolicy(ConstantPolicy):
         """See ConstantPolicy.wanted; advances the time."""
         levels = self.rule(observation, self.state)
         self.state += self._control_s
-        self.decisions += 1
-        self.decisions_by_name[self.name] += 1
         return levels
 
 

@@ -6,8 +6,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.baselines.rules import unsquash, within_mask
 from wwwserve.agents.policies.interface import warn_without_market
-from wwwserve.agents.policies.rules import unsquash, within_mask
 from wwwserve.market.observation import AT, FLEET_ROUTING, FLEET_VERSION
 from wwwserve.market.power import RELEASE, START
 

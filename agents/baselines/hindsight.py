@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from wwwserve.agents.policies.autoscalers import Array, TunedAutoscaler
+from wwwserve.agents.baselines.autoscalers import Array, TunedAutoscaler
 from wwwserve.agents.policies.price_head import at_fixed_markup
 
 if TYPE_CHECKING:

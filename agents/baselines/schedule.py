@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from wwwserve.agents.policies.fleet_rules import Array, FloorOnly
-from wwwserve.agents.policies.rules import unsquash
+from wwwserve.agents.baselines.fleet_rules import Array, FloorOnly
+from wwwserve.agents.baselines.rules import unsquash
 from wwwserve.market.observation import AT
 
 

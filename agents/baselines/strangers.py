@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from wwwserve.agents.policies.autoscalers import Array, PricingRule
-from wwwserve.agents.policies.rules import unsquash
+from wwwserve.agents.baselines.autoscalers import Array, PricingRule
+from wwwserve.agents.baselines.rules import unsquash
 from wwwserve.market.action import ACCEPT, FORWARD, LEVELS
 from wwwserve.market.observation import PRICE_AT
 

@@ -14,10 +14,10 @@ from stable_baselines3.common.policies import ActorCriticPolicy, BasePolicy
 from stable_baselines3.common.torch_layers import MlpExtractor
 from stable_baselines3.common.vec_env import VecNormalize
 
-from wwwserve.agents.policies.export_libraries import Network
+from wwwserve.agents.export.libraries import Network
+from wwwserve.agents.export.selection_layers import selection_of, widen
 from wwwserve.agents.policies.policy import Actions, Memory, Sampling, choose_levels, decide_switches, draw_stride
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.agents.policies.selection_layers import selection_of, widen
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION

@@ -10,8 +10,8 @@ from sb3_contrib.common.recurrent.type_aliases import RNNStates
 from stable_baselines3.common.policies import BasePolicy
 from stable_baselines3.common.vec_env import VecNormalize
 
-from wwwserve.agents.policies.actors import RECURRENT_RULE, SERVABLE, ActorPolicy
-from wwwserve.agents.policies.export_libraries import Network
+from wwwserve.agents.export.actors import RECURRENT_RULE, SERVABLE, ActorPolicy
+from wwwserve.agents.export.libraries import Network
 from wwwserve.agents.policies.policy import OnnxPolicy, UniformPolicy
 from wwwserve.agents.policies.registry import PolicyError
 from wwwserve.envs.config_files import Simulation, scenario, terms

@@ -1,292 +1,232 @@
-"""Checks that the environment of a training passes observations, masks and actions between market and policy unchanged.
+"""Compares the steps that a trainer holds with those that its markets have kept. It steps nothing, and calls no wrapper."""
 
-It plays a copy in isolation, so the training's episodes, statistics and records stay as they are. It refuses only a change that is
-systematic, and warns of others, such as noise.
-"""
-
-import copy
-import warnings
-from collections.abc import Callable, Generator, Iterator
-from functools import partial
-from typing import Any, NamedTuple
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
 
 import numpy as np
 import torch
-from gymnasium import ActionWrapper, ObservationWrapper
-from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
-from stable_baselines3.common.base_class import BaseAlgorithm
-from stable_baselines3.common.policies import BasePolicy
-from stable_baselines3.common.vec_env import DummyVecEnv, SubprocVecEnv, VecEnv, VecEnvWrapper, unwrap_vec_normalize
+from gymnasium import ActionWrapper, ObservationWrapper, RewardWrapper
+from numpy.lib.stride_tricks import sliding_window_view
+from stable_baselines3.common.vec_env import SubprocVecEnv, VecNormalize
 
-from wwwserve.agents.policies.export_libraries import is_experiment
-from wwwserve.agents.policies.isolation import CAN_ISOLATE, run_isolated
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.agents.training import process_state
-from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.recent_steps import NO_LEVEL, RecentSteps, fingerprints, oldest_first
 from wwwserve.envs.selection import Selection
-from wwwserve.envs.spaces import flat_masks, is_online
-from wwwserve.market.action import split_heads
-from wwwserve.market.observation import AT
+from wwwserve.envs.spaces import flat_masks, noop_where_masked
 
-_STEPS, _STEPS_IN_DOUBT = 16, 96
-"""The second applies once something differs, to tell noise from a transform."""
-_TOLERANCE = 1e-5
+VOUCH = (
+    "If the network is meant for the market as it is, as after noise that only serves the training, pass check_environment=False"
+)
+ANY_ACTION = -1
+_NO_SUCH_ACTION = -2
+_SEQUENCE_STEPS = 64
+"""Of a trainer's last steps, so many must have followed each other in the market."""
 _MIN_SAMPLES = 8
-_SYSTEMATIC_SHARE = 0.75
-"""Of an entry's squared error, which the market's value predicts. A function gives 1, noise 0, and noise that is clipped 0.32."""
-
-Play = Generator[tuple[np.ndarray, np.ndarray | None], np.ndarray, None]
-"""Yields the observations and masks that a policy gets, a row for each agent, and is sent its actions."""
-
-
-class _Findings(NamedTuple):
-    refusal: str = ""
-    has_other_changes: bool = False
-
-
-def check_environment(trainer: object, selection: Selection, name: str, *, has_interval: bool) -> None:
-    """Raise PolicyError if the policy of an SB3 model or a BenchMARL experiment does not meet the market directly.
-
-    has_interval  whether the caller states the decision interval, which allows an environment to repeat actions
-    """
-    if isinstance(trainer, BaseAlgorithm):
-        _check_model(trainer, selection, name, has_interval=has_interval)
-    elif is_experiment(trainer):
-        _check_experiment(trainer, selection, name, has_interval=has_interval)
+"""A clip leaves many observations and actions as they are, so fewer say nothing about a wrapper that is made to change them."""
+_CONVERTERS = ObservationWrapper, ActionWrapper
+_LIBRARIES = {"wwwserve", "gymnasium", "stable_baselines3", "supersuit", "torchrl", "ray"}
+_TRANSPARENT = {
+    *("ProviderEnv", "ProviderVecEnv", "MarketParallelEnv", "MarketVecEnv", "MarketVectorEnv", "MarketTorchEnv"),
+    *("OrderEnforcing", "PassiveEnvChecker", "TimeLimit", "RecordEpisodeStatistics", "RecordVideo", "SyncVectorEnv"),
+    *("TransformReward", "ClipReward", "NormalizeReward", "FlattenObservation"),
+    *("DummyVecEnv", "SubprocVecEnv", "Monitor", "VecMonitor", "VecCheckNan", "VecVideoRecorder"),
+    *("SB3VecEnvWrapper", "ConcatVecEnv", "MarkovVectorEnv", "black_death_par"),
+    *("TransformedEnv", "PettingZooWrapper", "Compose", "RewardSum", "RewardScaling", "StepCounter", "InitTracker"),
+    *("SyncVectorMultiAgentEnv", "ParallelPettingZooEnv"),
+}
+"""Classes of those libraries that pass on observations, masks and actions as they are."""
 
 
-def _check_model(model: BaseAlgorithm, selection: Selection, name: str, *, has_interval: bool) -> None:
-    """Check the environment of an SB3 model. Its outermost VecNormalize may change observations, as the export includes it."""
-    original = model.get_env()
-    if original is None:
+@dataclass
+class Environment:
+    """The environment of a training."""
+
+    markets: list[RecentSteps] = field(default_factory=list)
+    suspects: list[str] = field(default_factory=list)  # names of the layers that may change something
+    converters: set[type] = field(default_factory=set)  # those of _CONVERTERS that it has
+
+
+@dataclass
+class History:
+    """A trainer's last steps, oldest first. All arrays but `latest` have the shape (steps, agents, entries)."""
+
+    latest: np.ndarray | None = None  # observations, (agents, entries)
+    observations: np.ndarray | None = None  # None if it holds only normalised ones; `latest` is then of the markets' last step
+    actions: np.ndarray | None = None
+    masks: np.ndarray | None = None
+
+
+def read_environment(env: Any, statistics: VecNormalize | None = None) -> Environment:
+    """`statistics` is the layer that the export includes."""
+    environment = Environment()
+    for layer in layers(env):
+        if "recent_steps" in vars(layer):
+            environment.markets.append(layer.recent_steps)
+        if layer is not statistics and not is_transparent(layer):
+            environment.suspects.append(type(layer).__name__)
+        environment.converters |= {kind for kind in _CONVERTERS if isinstance(layer, kind)}
+        if isinstance(layer, SubprocVecEnv):
+            _read_workers(layer, environment)
+    return environment
+
+
+def _read_workers(env: SubprocVecEnv, environment: Environment) -> None:
+    if env.closed:
+        environment.suspects.append("a closed SubprocVecEnv")
         return
-
-    def prepare() -> list[Callable[[], _Findings]]:
-        if not (CAN_ISOLATE and _batches(original)) and not _may_transform(original):
-            return []
-        env = _copy_env(original)
-        statistics = unwrap_vec_normalize(env)
-        if statistics is not None:
-            statistics.training = False
-
-        def play() -> Play:
-            seen = env.reset()
-            while True:
-                has_masks = isinstance(model.policy, MaskableActorCriticPolicy) and env.has_attr("action_masks")
-                actions = yield seen, np.stack(env.env_method("action_masks")) if has_masks else None
-                seen = env.step(actions)[0]
-
-        is_flat = not model.action_space.shape
-        return [partial(_compare, env, play(), selection, statistics, is_flat=is_flat, has_interval=has_interval)]
-
-    _run(prepare, name)
+    names = re.findall(r"<(\w+)(?=<| instance>)", "".join(env.env_method("__repr__")))
+    environment.suspects += [name for name in names if name not in _TRANSPARENT] if names else ["SubprocVecEnv"]
+    environment.converters |= {kind for kind in _CONVERTERS if any(env.env_is_wrapped(kind))}
+    if environment.suspects and env.has_attr("recent_steps"):
+        environment.markets += env.get_attr("recent_steps")
 
 
-def _may_transform(env: VecEnv) -> bool:
-    """Judge by its wrappers an environment whose markets cannot be watched, as in other processes."""
-    packages = {type(layer).__module__.partition(".")[0] for layer in _layers(env) if isinstance(layer, VecEnvWrapper)}
-    if packages - {"stable_baselines3", "supersuit"}:
-        return True
-    return isinstance(env.unwrapped, SubprocVecEnv | DummyVecEnv) and any(
-        env.env_is_wrapped(ObservationWrapper) + env.env_is_wrapped(ActionWrapper)
-    )
-
-
-def _check_experiment(experiment: Any, selection: Selection, name: str, *, has_interval: bool) -> None:
-    """Check the environments in which a BenchMARL experiment trains and evaluates."""
-    [group] = experiment.group_map
-    [key] = experiment.observation_spec[group].keys(True, True)
-
-    def play(env: Any) -> Play:
-        data = env.reset()
-        while True:
-            seen, masks = data[group][key], data[group].get("action_mask", None)
-            actions = yield seen.flatten(0, -2).numpy(force=True), None if masks is None else masks.flatten(0, -2).numpy(force=True)
-            blank = env.full_action_spec[group, "action"].zero()
-            data[group, "action"] = torch.as_tensor(actions).reshape(blank.shape).to(blank)
-            data = env.step_and_maybe_reset(data)[1]
-
-    def prepare() -> list[Callable[[], _Findings]]:
-        originals = [experiment.test_env]
-        if experiment.test_env.batch_size:  # otherwise the training runs several like it, perhaps in other processes
-            collector = getattr(experiment, "collector", None)
-            running = getattr(experiment, "rollout_env", getattr(collector, "env", None))
-            originals.append(experiment.env_func() if running is None else running)
-        envs = map(_copy_env, originals)
-        return [partial(_compare, env, play(env), selection, None, is_flat=True, has_interval=has_interval) for env in envs]
-
-    _run(prepare, name)
-
-
-def _run(prepare: Callable[[], list[Callable[[], _Findings]]], name: str) -> None:
-    """`prepare` copies the environments, and returns the comparison of each."""
-    advice = "make sure that no wrapper or transform changes observations or actions, as the export leaves them out"
-    try:
-        with process_state.borrowed(), torch.no_grad(), warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # they would be about the copy
-            findings = [run_isolated(compare) for compare in prepare()]
-    except Exception as error:  # noqa: BLE001 - a wrapper may hold anything, such as a socket
-        warnings.warn(f"{name}: export cannot play a copy of the training's environment ({error!r}); {advice}", stacklevel=2)
-        return
-    if refusal := next(filter(None, (one.refusal for one in findings)), None):
-        raise PolicyError(f"{name}: {refusal}")
-    if any(one.has_other_changes for one in findings):
-        warnings.warn(
-            f"{name}: the training's environment adds random noise, or changes some observations, masks or actions; "
-            "the export leaves that out",
-            stacklevel=2,
-        )
-
-
-def _layers(env: Any, visited: set[int] | None = None) -> Iterator[Any]:
-    """Yield an environment and all that it wraps, down to the batches of markets."""
+def layers(env: Any, visited: set[int] | None = None) -> Iterator[Any]:
+    """Yield an environment and all that it wraps in this process, from the outside down to the markets."""
     visited = set() if visited is None else visited
-    if id(env) in visited or not hasattr(type(env), "step"):
+    is_layer = hasattr(type(env), "step") or hasattr(type(env), "_inv_call")  # the second is a transform of TorchRL
+    if id(env) in visited or not is_layer or not hasattr(env, "__dict__"):
         return
     visited.add(id(env))
     yield env
-    attributes = getattr(env, "__dict__", {})
-    for value in [*attributes.values(), *attributes.get("_modules", {}).values()]:
-        for inner in value if isinstance(value, list | tuple) else [value]:
-            yield from _layers(inner, visited)
+    if "recent_steps" in vars(env):
+        return
+    for value in [*vars(env).values(), *vars(env).get("_modules", {}).values()]:
+        for inner in value if isinstance(value, list | tuple | torch.nn.ModuleList) else [value]:
+            yield from layers(inner, visited)
 
 
-def _batches(env: Any) -> list[BatchedMarket]:
-    return [layer for layer in _layers(env) if isinstance(layer, BatchedMarket)]
+def is_transparent(layer: Any) -> bool:
+    kind = type(layer)
+    if kind is VecNormalize:
+        return not layer.norm_obs
+    if isinstance(layer, RewardWrapper) and (kind.step, kind.reset) == (RewardWrapper.step, RewardWrapper.reset):
+        return not hasattr(kind, "action_masks")
+    return kind.__name__ in _TRANSPARENT and kind.__module__.partition(".")[0] in _LIBRARIES
 
 
-def _copy_env(env: Any) -> Any:
-    """Copy SB3's wrappers by their attributes, as `deepcopy` fails on them. A copy shares models, and writes no monitor file."""
-    if not CAN_ISOLATE:
-        raise OSError("this system has no fork, without which its wrappers would record the steps")
-    if not _batches(env):  # a copy would share the pipes to its workers
-        raise LookupError("it holds no market in this process")
-    layers = list(_layers(env))
-    wrappers = [layer for layer in layers if isinstance(layer, VecEnvWrapper)]
-    memo: dict[int, Any] = {id(wrapper): object.__new__(type(wrapper)) for wrapper in wrappers}
-    memo |= {id(writer): None for layer in layers if (writer := getattr(layer, "__dict__", {}).get("results_writer"))}
-    memo |= {id(members): members for wrapper in wrappers if (members := vars(wrapper).get("class_attributes"))}
-    held = (value for layer in layers for value in getattr(layer, "__dict__", {}).values())
-    models = [value for value in held if isinstance(value, BasePolicy | BaseAlgorithm)]
-    memo |= {id(part): part for model in models for part in (model.modules() if isinstance(model, BasePolicy) else [model])}
-    for wrapper in wrappers:
-        vars(memo[id(wrapper)]).update(copy.deepcopy(vars(wrapper), memo))
-    return copy.deepcopy(env, memo)
-
-
-def _compare(env: Any, play: Play, selection: Selection, statistics: Any, *, is_flat: bool, has_interval: bool) -> _Findings:
-    """Take random allowed actions. An agent is recognised by its observation, since wrappers may reorder or omit agents."""
-    seen, seen_masks = next(play)
-    batches = _batches(env)
-    received = [_record_levels(batch) for batch in batches]
-    random = np.random.default_rng(0)
-    learned = selection.mask_indices
-    repeats: list[int] = []
-    observed: list[np.ndarray] = []  # pairs of the market's observations and the policy's
-    acted: list[np.ndarray] = []  # triples of the agent, the policy's levels and the market's
-    is_narrowed: list[bool] = []  # for each decision under a mask
-    gap, has_other_levels = 0.0, False
-
-    while len(repeats) < (_STEPS_IN_DOUBT if gap > _TOLERANCE or has_other_levels or any(is_narrowed) else _STEPS):
-        raw = np.concatenate([np.concatenate(batch.observations) for batch in batches])
-        masks = np.concatenate([np.concatenate(batch.masks) for batch in batches])
-        is_offline = ~is_online(raw)
-        expected, distances = _expected(raw, seen, selection, statistics)
-        nearest = distances.argmin(axis=1)
-        is_present = seen.any(axis=1) & ~_is_seat_of_other(raw, seen, selection, statistics)  # absent agents get rows of zeros
-        gap = max(gap, np.nan_to_num(distances.min(axis=1)[is_present], nan=np.inf).max(initial=0.0))
-        observed.append(np.stack([expected[nearest], seen])[:, is_present])
-        agents, rows = np.nonzero((distances <= _TOLERANCE) & is_present[:, None])
-        allowed = masks[:, learned] != 0
-        if seen_masks is not None:
-            offered = flat_masks(allowed, selection.sizes) != 0 if is_flat else allowed
-            has_all = (offered[rows] <= seen_masks[agents]).all(axis=1)
-            is_narrowed += np.isin(agents[~is_offline[rows]], agents[has_all | is_offline[rows]], invert=True).tolist()
-        heads = split_heads(allowed[nearest] * random.random(allowed[nearest].shape), selection.sizes)
-        actions = np.stack([head.argmax(axis=1) for head in heads], axis=1)
-        seen, seen_masks = play.send(np.ravel_multi_index(tuple(actions.T), selection.sizes) if is_flat else actions)
-        levels = np.concatenate([steps[0] for steps in received])
-        chosen = selection.levels(actions[agents], masks[rows]) if len(agents) else levels[rows]
-        is_same = (levels[rows] == chosen).all(axis=1)
-        has_other_mask = (allowed[rows] != allowed[nearest[agents]]).any(axis=1)
-        is_altered = ~np.isin(agents, agents[is_same | has_other_mask | is_offline[rows]])
-        has_other_levels |= bool(is_altered.any())
-        counts = (is_same & ~is_offline[rows]) | is_altered
-        acted.append(np.stack(np.broadcast_arrays(agents[:, None], chosen, levels[rows]))[:, counts])
-        repeats.append(min(map(len, received)))
-        for steps in received:
-            steps.clear()
-
-    if 2 * sum(is_narrowed) > len(is_narrowed):
-        got, way_out = "forbidden actions that the market allows", "choose `heads` and `fixed_levels`"
-        return _refusal(env, "narrow the action mask", got, way_out)
-    if gap > _TOLERANCE and _transforms_observations(*np.concatenate(observed, axis=1)):
-        return _refusal(env, "transform observations", f"entries that differ from the market's by {gap:.2g}")
-    if has_other_levels and _transforms_actions(*np.concatenate(acted, axis=1)):
-        return _refusal(env, "transform actions", "other levels in the market than the policy chose")
-    if np.median(repeats) > 1 and not has_interval:
-        return _refusal(env, "skip decisions", f"{max(repeats)} steps for each action", "pass the policy's own decision_interval_s")
-    return _Findings(has_other_changes=bool(gap > _TOLERANCE or has_other_levels or any(is_narrowed)))
-
-
-def _refusal(env: Any, rule: str, got: str, way_out: str = "export a torch module that includes it") -> _Findings:
-    layers = [layer for layer in _layers(env) if not isinstance(layer, BatchedMarket)]
-    transforms = [part for layer in layers if isinstance(layer, torch.nn.Module) for part in layer.modules()]
-    names = ", ".join(dict.fromkeys(type(part).__name__ for part in [*layers, *transforms]))
-    keep = "call model.set_env(plain_env) first" if isinstance(env, VecEnv) else "export the policy's layers as a torch module"
-    return _Findings(
-        f"the training's environment must not {rule}, as a node runs the network alone, got {got} from {names}; "
-        f"train without the wrapper or transform that does this, or {way_out}. If it only serves the training, {keep}"
+def changed(name: str, suspects: list[str], rule: str, got: str) -> PolicyError:
+    return PolicyError(
+        f"{name}: the training's environment must not {rule}, as a node runs the network alone, "
+        f"got {got} from {_listed(suspects)}; "
+        f"train without the wrapper or transform that does this, or export a torch module that includes it. {VOUCH}"
     )
 
 
-def _expected(raw: np.ndarray, seen: np.ndarray, selection: Selection, statistics: Any) -> tuple[np.ndarray, np.ndarray]:
-    """Return what the export would see of each provider, and its distance from what each agent sees, (agents, providers)."""
-    expected = raw[:, selection.entry_indices]
-    expected = statistics.normalize_obs(expected) if statistics else expected
-    return expected, torch.cdist(torch.tensor(seen).float(), torch.tensor(expected).float(), p=np.inf).numpy()
+def not_comparable(name: str, suspects: list[str], cause: str, way_out: str) -> PolicyError:
+    return PolicyError(
+        f"{name}: export cannot tell whether {_listed(suspects)} changed the observations, masks or actions of the training, "
+        f"since {cause}; {way_out}. {VOUCH}"
+    )
 
 
-def _is_seat_of_other(raw: np.ndarray, seen: np.ndarray, selection: Selection, statistics: Any) -> np.ndarray:
-    """Mark the agents that are shown as offline while an opponent plays their provider, unless that leaves none."""
-    hidden = raw.copy()
-    hidden[:, AT.online] = 0.0
-    is_hidden = (_expected(hidden, seen, selection, statistics)[1] <= _TOLERANCE).any(axis=1)
-    return np.asarray(is_hidden & (AT.online in selection.entry_indices) & (not is_hidden.all()))
+def _listed(suspects: list[str]) -> str:
+    return ", ".join(dict.fromkeys(suspects)) or "a wrapper"
 
 
-def _transforms_observations(raw: np.ndarray, seen: np.ndarray) -> bool:
-    """Whether most observations differ, and the error of some entry follows from the market's value or repeats an earlier one."""
-    error = seen.astype(np.float64) - raw
-    differs = ~(np.abs(error) <= _TOLERANCE)
-    if 2 * differs.any(axis=1).sum() <= len(raw):
-        return False
-    error = np.take_along_axis(error, raw.argsort(axis=0, kind="stable"), axis=0)  # neighbours now have similar values
-    is_noise = (error[1:] * error[:-1]).sum(axis=0) < _SYSTEMATIC_SHARE * np.square(error).sum(axis=0)
-    is_late = 2 * len({row.tobytes() for row in raw} & {row.tobytes() for row in seen.astype(raw.dtype)}) > len(raw)
-    return is_late or bool((~is_noise & (differs.sum(axis=0) >= _MIN_SAMPLES)).any())
+def compare(environment: Environment, history: History, selection: Selection, name: str, repeats: int) -> None:
+    """Raise PolicyError unless the trainer's steps are those of the markets.
+
+    repeats  steps of the market for which the caller's decision interval allows the environment to hold an action
+    """
+    suspects, markets = environment.suspects, environment.markets
+    if not suspects:
+        return
+    if not markets:
+        cause = "no market of that environment can be reached"
+        raise not_comparable(name, suspects, cause, "export while it is open, in this process or in a SubprocVecEnv")
+    if history.latest is None or not any(market.shown["count"] for market in markets):
+        way_out = "export after it has learned there: in SB3 at the end of a rollout, and in RLlib during an episode"
+        raise not_comparable(name, suspects, "the trainer holds no step in that environment", way_out)
+
+    kept_steps = min(len(market.levels) for market in markets) // (4 * repeats) or 1  # leaves room for an evaluation since then
+    observations = history.latest
+    shown = [oldest_first(market.shown["fingerprints"], market.shown["count"]) for market in markets]
+    if history.observations is None:
+        shown = [steps[-1:] for steps in shown]
+    else:
+        observations = np.concatenate([observations, *history.observations[-kept_steps:]])
+    if not np.isin(fingerprints(observations), np.concatenate(shown, axis=None)).all():
+        got = "observations that the market has not shown in its last steps (unless it has played on for long since the training)"
+        raise changed(name, suspects, "transform observations", got)
+    actions = 0 if history.actions is None else history.actions[..., 0].size
+    for kind, samples in (ObservationWrapper, len(observations)), (ActionWrapper, actions):
+        if kind in environment.converters and samples < _MIN_SAMPLES:
+            cause = f"the trainer holds only {samples} raw samples for its {kind.__name__}"
+            raise not_comparable(name, suspects, cause, "train without that wrapper")
+    if history.actions is not None:
+        _compare_sequences(environment, history, selection, name, min(kept_steps, _SEQUENCE_STEPS), repeats)
 
 
-def _transforms_actions(agents: np.ndarray, chosen: np.ndarray, received: np.ndarray) -> bool:
-    """Whether each agent that often decides has a level that never arrives; all arrays are (decisions, heads)."""
-
-    def loses_a_level(rows: np.ndarray) -> bool:
-        is_level = chosen[rows, :, None] == np.arange(chosen.max() + 1)
-        arrives = is_level & (chosen == received)[rows, :, None]
-        return bool(((is_level.sum(axis=0) >= _MIN_SAMPLES) & ~arrives.any(axis=0)).any())
-
-    decisions = np.bincount(agents[:, 0])
-    return all(loses_a_level(agents[:, 0] == agent) for agent in np.flatnonzero(4 * decisions > 3 * decisions.max()))
+_DIFFERENCES = (
+    ("skip decisions or delay observations", "observations in another order than the market's (a skip needs decision_interval_s)"),
+    ("transform actions", "other levels in the market than the policy chose"),
+    ("change the action mask", "other masks than the market's"),
+)
+"""Rule and finding for each of the three sequences of an agent."""
+_Sequences = tuple[np.ndarray | None, np.ndarray | None, np.ndarray | None]
+"""An agent's observations, actions and masks, each as one number for each step."""
 
 
-def _record_levels(batch: Any) -> list[np.ndarray]:
-    """Return a list that grows by the levels, (rows, heads), of each step of the batch."""
-    steps = []
-    step = batch.step
+def _compare_sequences(
+    environment: Environment, history: History, selection: Selection, name: str, steps: int, repeats: int
+) -> None:
+    """Find each agent's last steps among those of some provider, since wrappers may reorder or omit agents."""
+    assert history.actions is not None
+    actions = history.actions[-steps:].astype(np.int64)
+    is_flat = actions.shape[-1] == 1
+    flat_actions = np.where(actions[..., 0] == ANY_ACTION, ANY_ACTION, actions[..., 0] if is_flat else _flat(actions, selection))
+    observations = None if history.observations is None else fingerprints(history.observations[-steps:]).astype(np.int64)
+    masks = None if history.masks is None else fingerprints(history.masks[-steps:] != 0).astype(np.int64)
+    providers = [
+        sequences
+        for market in environment.markets
+        for sequences in _provider_sequences(market, selection, has_masks=masks is not None, is_flat=is_flat)
+    ]
+    for agent in range(actions.shape[1]):
+        held = [None if part is None else part[:, agent] for part in (observations, flat_actions, masks)]
+        best = 0
+        for provider in providers[agent:] + providers[:agent]:
+            best = max(best, *(_matching_parts(held, provider, stride) for stride in {1, repeats}))
+            if best == len(held):
+                break
+        else:
+            raise changed(name, environment.suspects, *_DIFFERENCES[best])
 
-    def recording_step(levels: np.ndarray, *args: Any, **kwargs: Any) -> Any:
-        steps.append(np.array(levels).reshape(batch.rewards.size, -1))
-        return step(levels, *args, **kwargs)
 
-    batch.step = recording_step
-    return steps
+def _flat(levels: np.ndarray, selection: Selection) -> np.ndarray:
+    return np.asarray(np.ravel_multi_index(tuple(np.moveaxis(levels, -1, 0)), selection.sizes, mode="clip"))
+
+
+def _provider_sequences(market: RecentSteps, selection: Selection, *, has_masks: bool, is_flat: bool) -> Iterator[_Sequences]:
+    """Yield the decisions of each provider and its present observation, as a learner of this selection would hold them."""
+    rings = market.shown["fingerprints"], market.levels, market.masks
+    observations, levels, masks = (oldest_first(ring, market.shown["count"]) for ring in rings)
+    is_kept = levels[:, 0, 0] != NO_LEVEL
+    is_kept[-1:] = True
+    for provider in range(levels.shape[1] if len(levels) else 0):
+        received, allowed = levels[is_kept, provider].astype(np.int64), masks[is_kept, provider]
+        chosen = received[:, selection.head_indices]
+        expected = noop_where_masked(selection.levels(chosen, allowed), allowed)
+        has_fixed_levels = (expected == noop_where_masked(received, allowed)).all(axis=1)
+        actions = np.where(has_fixed_levels & (chosen[:, 0] != NO_LEVEL), _flat(chosen, selection), _NO_SUCH_ACTION)
+        offered = allowed[:, selection.mask_indices]
+        offered_hashes = fingerprints(flat_masks(offered, selection.sizes) if is_flat else offered) if has_masks else None
+        yield observations[is_kept, provider], actions, offered_hashes
+
+
+def _matching_parts(held: list[np.ndarray | None], provider: _Sequences, stride: int) -> int:
+    """Count the sequences, from the first, that all occur at one place among the provider's."""
+    places: Any = True
+    for index, (part, recorded) in enumerate(zip(held, provider, strict=True)):
+        if part is None or recorded is None:
+            continue
+        span = (len(part) - 1) * stride + 1
+        if span > len(recorded):
+            return index
+        places = places & ((sliding_window_view(recorded, span)[:, ::stride] == part) | (part == ANY_ACTION)).all(axis=1)
+        if not places.any():
+            return index
+    return len(held)

@@ -24,13 +24,13 @@ import yaml
 from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.vec_env import VecNormalize
 
-from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.baselines.fleet_rules import CEILING
+from wwwserve.agents.export.actors import NormalizedActor, logit_count, version_of
+from wwwserve.agents.export.check import check_decisions, check_logits, check_translation
+from wwwserve.agents.export.selection_layers import Selected, card_entries, widen
+from wwwserve.agents.export.source import ExportSource, read_source
+from wwwserve.agents.export.trainers import check_training
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.policies.actors import NormalizedActor, logit_count, version_of
-from wwwserve.agents.policies.export_check import check_decisions, check_logits, check_translation
-from wwwserve.agents.policies.export_environment import check_environment
-from wwwserve.agents.policies.export_source import ExportSource, read_source
-from wwwserve.agents.policies.fleet_rules import CEILING
 from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.policies.policy import (
     INPUT,
@@ -56,7 +56,7 @@ from wwwserve.agents.policies.registry import (
     read_card,
     require_markups,
 )
-from wwwserve.agents.policies.selection_layers import Selected, card_entries, widen
+from wwwserve.atomic_io import naming_full_disk, write_whole
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.market.action import ACTION_VERSION, PRICE_LEVELS
 from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, SIZE_BY_VERSION
@@ -110,10 +110,11 @@ def export(
     heads: Names = None,
     fixed_levels: Mapping[str, int] | None = None,
     q_values: bool = False,
+    check_environment: bool = True,
 ) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
-    policy   a model of PPO, A2C, MaskablePPO, RecurrentPPO, DQN or QR-DQN, or its policy; an RLlib module;
+    policy   a model of PPO, A2C, MaskablePPO, RecurrentPPO, DQN or QR-DQN, or its policy; an RLlib module or algorithm;
              a BenchMARL experiment with one shared MLP; or an actor: a torch module that maps observations, (n, 106), to logits
              (n, 20), 5 each of accept, forward, commit and price, or to those of the flat actions, (n, 625);
              in older markets, (n, 95) or (n, 73) to (n, 15) or (n, 125). It is left as it is.
@@ -128,9 +129,11 @@ def export(
     price_levels   `market.price_levels` of the training, each with a logit; None = the environment's, the origin's, or five
     heads, fixed_levels  of the training, if the network has outputs for only some heads; None = the environment's, or all
     q_values       whether an actor's outputs are Q-values of flat actions. The policy then takes the best allowed action
+    check_environment  False vouches that the network is meant for the market's own observations, masks and actions, under
+             `vec_normalize` if there is one. Its trainer's last steps are then not compared with the market's
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, an environment that changes observations
-             or actions, or an ONNX file that acts differently on observations from the simulator
+             or actions or cannot be compared, or an ONNX file that acts differently on observations from the simulator
     """
     target = Path(folder)
     name = target.name
@@ -147,12 +150,13 @@ def export(
     selection = _selection(source, name, markups, heads, fixed_levels)
     actor = _servable_actor(source, selection, name, len(markups), q_values=q_values)
     if origin is None:
-        check_environment(source.trainer, selection, name, has_interval=decision_interval_s is not None)
+        if check_environment:
+            check_training(source, selection, name, interval_s)
         origin = _bare_origin(interval_s, source.terms.get("market"), source.agent_steps)
     check_decisions(actor, name)
     content = _translate(actor, name)
 
-    with _staging_folder(target) as staging:
+    with naming_full_disk(target / POLICY_FILE), _staging_folder(target) as staging:
         (staging / POLICY_FILE).write_bytes(content)
         card = _card(name, origin, hashlib.sha256(content).hexdigest(), actor, markups)
         (staging / CARD_FILE).write_text(card, encoding="utf-8")

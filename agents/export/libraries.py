@@ -1,10 +1,9 @@
 """Finds the network in what SB3's Q-learners, BenchMARL and RLlib train. The last two are imported only for objects of theirs."""
 
 import copy
-import gc
+import inspect
 import sys
-import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import torch
@@ -55,18 +54,36 @@ def is_experiment(policy: object) -> bool:
 
 
 def is_of_rllib(policy: object) -> bool:
-    return _has_several_modules(policy) or _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule")
+    return _is_algorithm(policy) or _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule")
+
+
+def _is_algorithm(policy: object) -> bool:
+    return _is_instance(policy, "ray.rllib.algorithms.algorithm", "Algorithm")
 
 
 def _has_several_modules(policy: object) -> bool:
-    is_algorithm = _is_instance(policy, "ray.rllib.algorithms.algorithm", "Algorithm")
-    return is_algorithm or _is_instance(policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule")
+    return _is_algorithm(policy) or _is_instance(policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule")
 
 
 def model_of(policy: object) -> BaseAlgorithm | None:
-    """Return the SB3 model that a policy or layer is a part of, if it still exists. Only the model knows the environment."""
-    models = [model for model in _instances(BaseAlgorithm) if hasattr(model, "policy")]
+    """Return the SB3 model that a policy or layer is a part of, if the caller holds it. Only the model knows the environment."""
+    models = (value for value in _variables_of_callers() if issubclass(type(value), BaseAlgorithm) and hasattr(value, "policy"))
     return next((model for model in models if any(part is policy for part in model.policy.modules())), None)
+
+
+def rllib_parts(policy: Any) -> tuple[Any, Any, str | None]:
+    """Return the module, the algorithm or EnvRunner that plays it if the caller holds one, and its id among several agents."""
+    if _is_algorithm(policy) and len(policy.config.policies) == 1:
+        [module_id] = policy.config.policies
+        return policy.get_module(module_id), policy, module_id if policy.config.is_multi_agent else None
+    for value in _variables_of_callers():
+        runner = getattr(value, "env_runner", None) if _is_algorithm(value) else value
+        if _is_instance(runner, "ray.rllib.env.env_runner", "EnvRunner"):
+            played: Any = vars(runner).get("module")
+            for module_id, module in played.items() if _has_several_modules(played) else [(None, played)]:
+                if module is policy:
+                    return policy, value, module_id
+    return policy, None, None
 
 
 def gives_q_values(module: torch.nn.Module, model: BaseAlgorithm | None) -> bool:
@@ -76,17 +93,16 @@ def gives_q_values(module: torch.nn.Module, model: BaseAlgorithm | None) -> bool
     return isinstance(module, torch.nn.Sequential) and len(module) > 0 and gives_q_values(module[-1], None)
 
 
-def _instances(kind: type) -> list[Any]:
-    """A network has no reference to what trains it, so the trainer is looked for among the living objects."""
-    kinds = [kind]
-    for known in kinds:
-        kinds.extend(known.__subclasses__())
-    wanted = set(map(id, kinds))
-    return [value for value in gc.get_objects() if id(type(value)) in wanted]
+def _variables_of_callers() -> Iterator[Any]:
+    """Yield the variables on the call stack, and the attributes of each `self`: a network has no reference to its trainer."""
+    frame = inspect.currentframe()
+    while frame := frame and frame.f_back:
+        variables = dict(frame.f_locals)
+        yield from [*variables.values(), *getattr(variables.get("self"), "__dict__", {}).values(), *frame.f_globals.values()]
 
 
 def _is_instance(value: object, module: str, class_name: str) -> bool:
-    return module in sys.modules and isinstance(value, getattr(sys.modules[module], class_name))
+    return module in sys.modules and issubclass(type(value), getattr(sys.modules[module], class_name))
 
 
 class _MeanOfQuantiles(torch.nn.Module):
@@ -178,36 +194,6 @@ class _RLModuleLayers(torch.nn.Module):
         return self.module.forward_inference({"obs": observation})["action_dist_inputs"]
 
 
-def _check_connectors(module: Any, name: str) -> None:
-    """Look at the connectors of the EnvRunner that plays a module."""
-    from ray.rllib.connectors.env_to_module import MeanStdFilter
-    from ray.rllib.env.env_runner import EnvRunner
-
-    def plays(runner: dict[str, Any]) -> bool:
-        played: Any = runner.get("module")
-        return any(part is module for part in (played.values() if hasattr(played, "values") else [played]))
-
-    runners = [vars(runner) for runner in _instances(EnvRunner) if plays(vars(runner))]
-    if not runners:
-        warnings.warn(
-            f"{name}: no EnvRunner in this process plays this module, so its connectors are unknown; "
-            "make sure that none transforms observations or actions, such as MeanStdFilter, as the export leaves them out",
-            stacklevel=2,
-        )
-    for runner in runners:
-        for pipeline in ("_env_to_module", "_module_to_env"):
-            for connector in getattr(runner.get(pipeline), "connectors", ()):
-                got = type(connector).__name__
-                way_out = "train without it, or export a torch module that includes it"
-                if isinstance(connector, MeanStdFilter):
-                    raise PolicyError(f"{name}: a connector must not transform observations, got {got}; {way_out}")
-                if not type(connector).__module__.startswith("ray.rllib.connectors."):
-                    warnings.warn(
-                        f"{name}: the export leaves out the connector {got}; if it transforms observations or actions, {way_out}",
-                        stacklevel=2,
-                    )
-
-
 def from_rllib(module: Any, name: str) -> Network:
     if _has_several_modules(module):
         raise PolicyError(f"{name}: export needs one RLlib module, got {type(module).__name__}; pass algorithm.get_module(ID)")
@@ -216,7 +202,6 @@ def from_rllib(module: Any, name: str) -> Network:
             f"{name}: an RLlib module must keep no state, got a recurrent one; train with use_lstm=False, or wrap it in a torch "
             "module with the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
         )
-    _check_connectors(module, name)
     space, key = module.observation_space, None
     if isinstance(space, Dict) and len(space) == 2 and MASK in space.spaces:
         [key] = space.spaces.keys() - {MASK}

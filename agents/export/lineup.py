@@ -6,11 +6,11 @@ from pathlib import Path
 import torch
 import yaml
 
-from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.policies.actors import ActorPolicy, actor_of
-from wwwserve.agents.policies.export import Origin, export
+from wwwserve.agents.export.actors import ActorPolicy, actor_of
+from wwwserve.agents.export.export import Origin, export
 from wwwserve.agents.policies.policy import Lineup, LoadedPolicy, member_seed
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, member_folder, read_card
+from wwwserve.atomic_io import write_whole
 
 
 def copy_actors(trained: torch.nn.Module, name: str) -> torch.nn.Module:

@@ -1,28 +1,35 @@
 """Reads what a user passes to `export`, with one reader for each library."""
 
-import warnings
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, cast
 
-import numpy as np
 import torch
 from gymnasium.spaces import Discrete, MultiDiscrete, Space, flatdim
 from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.policies import BasePolicy
 from stable_baselines3.common.vec_env import VecNormalize
 
-from wwwserve.agents.policies import export_libraries as libraries
-from wwwserve.agents.policies.actors import RECURRENT_RULE, SERVABLE, SB3Policy, copy_actor, version_of
-from wwwserve.agents.policies.export_check import check_log_probs, check_scores
+from wwwserve.agents.export import libraries
+from wwwserve.agents.export.actors import RECURRENT_RULE, SERVABLE, SB3Policy, copy_actor, version_of
+from wwwserve.agents.export.check import check_log_probs, check_scores
+from wwwserve.agents.export.selection_layers import selection_of
 from wwwserve.agents.policies.policy import OnnxPolicy
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.agents.policies.selection_layers import selection_of
 from wwwserve.envs.selection import Selection
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import SIZE_BY_VERSION
+
+_NO_MODEL = (
+    "without its model, export cannot tell whether a policy was trained on normalised or otherwise transformed observations; "
+    "pass the model itself, or the vec_normalize= of its training"
+)
+_NO_ALGORITHM = (
+    "without its algorithm, export cannot tell whether a connector such as MeanStdFilter, or a wrapper, transformed "
+    "the observations or actions of an RLlib module; pass the algorithm itself, or keep it in a variable of export's caller"
+)
 
 
 @dataclass(frozen=True)
@@ -38,7 +45,9 @@ class ExportSource:
     has_q_values: bool = False
     agent_steps: int = 0
     statistics: VecNormalize | None = None
-    trainer: object = None  # the SB3 model or BenchMARL experiment that holds the environment
+    trainer: object = None  # what holds the environment: a model, an experiment, or RLlib's algorithm or EnvRunner
+    module_id: str | None = None  # in a multi-agent algorithm of RLlib
+    lacks_trainer: str = ""  # cause and way out, if the network is of a trainer that is unknown
     check_agreement: Callable[[OnnxPolicy, Selection, VecNormalize | None], None] | None = None  # with the library's own outputs
 
     @property
@@ -57,7 +66,9 @@ def read_source(policy: object, name: str, statistics: VecNormalize | None, *, i
     if libraries.is_experiment(policy):
         return replace(_read_network(libraries.from_experiment(policy, name), name, statistics), trainer=policy)
     if libraries.is_of_rllib(policy):
-        return _read_network(libraries.from_rllib(policy, name), name, statistics)
+        module, trainer, module_id = libraries.rllib_parts(policy)
+        source = _read_network(libraries.from_rllib(module, name), name, statistics)
+        return replace(source, trainer=trainer, module_id=module_id, lacks_trainer=_NO_ALGORITHM if trainer is None else "")
     if isinstance(policy, BaseAlgorithm):
         source = _read_sb3(policy.policy, policy, name, statistics)
         return replace(source, terms=_terms_of(policy.get_env(), policy), agent_steps=policy.num_timesteps)
@@ -66,11 +77,7 @@ def read_source(policy: object, name: str, statistics: VecNormalize | None, *, i
     model = None if is_own_run else libraries.model_of(policy)
     source = _read_sb3(policy, model, name, statistics)
     if not (is_own_run or model or statistics) and any(isinstance(part, BasePolicy) for part in policy.modules()):
-        warnings.warn(
-            f"{name}: the model of this {type(policy).__name__} no longer exists, so the export reads raw observations; "
-            "if it was trained under VecNormalize, pass vec_normalize=. To have its environment checked, pass the model itself",
-            stacklevel=4,
-        )
+        return replace(source, lacks_trainer=_NO_MODEL)
     return source
 
 
@@ -83,7 +90,7 @@ def _read_sb3(policy: torch.nn.Module, model: BaseAlgorithm | None, name: str, s
         source = replace(_read_actor(policy, name), action_space=policy.action_space, is_actor_critic=True, check_agreement=checks)
     else:
         source = _read_module(policy, model, name)
-    return replace(source, statistics=statistics or _statistics_of(model, name), trainer=model)
+    return replace(source, statistics=statistics or (model.get_vec_normalize_env() if model else None), trainer=model)
 
 
 def _read_network(network: libraries.Network, name: str, statistics: VecNormalize | None) -> ExportSource:
@@ -114,22 +121,6 @@ def _terms_of(*owners: object) -> Mapping[str, Any]:
     """The first owner counts: a model that was loaded into another environment has gone on learning there."""
     spaces = (getattr(owner, "action_space", None) for owner in owners)
     return next(filter(None, (getattr(space, "training_terms", None) for space in spaces)), {})
-
-
-def _statistics_of(model: BaseAlgorithm | None, name: str) -> VecNormalize | None:
-    """Find what normalises a model's observations. Refuse a model that has seen normalised ones and lacks the statistics."""
-    if model is None:
-        return None
-    wrapper = model.get_vec_normalize_env()
-    if wrapper is not None and wrapper.norm_obs:
-        return wrapper
-    seen = model._last_obs  # noqa: SLF001 - a saved model keeps it
-    if isinstance(seen, np.ndarray) and not 0.0 <= seen.min() <= seen.max() <= 1.0:
-        raise PolicyError(
-            f"{name}: the model was trained on normalised observations, in [{seen.min():.3g}, {seen.max():.3g}] instead of [0, 1]; "
-            "pass vec_normalize=VecNormalize.load(path, env), or export a torch module that includes the normalisation"
-        )
-    return None
 
 
 def _check_part(part: torch.nn.Module, model: BaseAlgorithm, name: str) -> None:

@@ -1,1 +1,1 @@
-"""Policies: loading, asking, naming and exporting them."""
+"""What runs a policy: its card, loading, inference and the handover. None of it needs torch."""

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from wwwserve.agents.policies.fleet_rules import switch
+from wwwserve.agents.baselines.fleet_rules import switch
 from wwwserve.agents.policies.interface import HEADS, Actions, Policy
 from wwwserve.agents.policies.price_head import at_fixed_markup
 from wwwserve.market.action import COMMIT, by_head, mask_index

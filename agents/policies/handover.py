@@ -10,7 +10,7 @@ import numpy as np
 
 from wwwserve.agents.policies.inference import Drawing, Draws, OnnxPolicy, PartlyFixedPolicy
 from wwwserve.agents.policies.interface import Actions, Policy
-from wwwserve.agents.policies.registry import OPEN_POLICY, folder_of
+from wwwserve.agents.policies.registry import NODE_POLICIES, OPEN_POLICY, PolicyError, shipped_folder
 from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -40,14 +40,18 @@ def was_trained_under_limits(card: Mapping[str, Any]) -> bool:
 class Standby:
     """The default provider, beside a trained policy. It takes that policy's draws, so a node's replay has no state to restore."""
 
-    name = OPEN_POLICY
     _resumed: tuple[Draws, int] | None = None  # saved draws, and the policy's decisions when they were resumed
 
-    def __init__(self, policy: Drawing) -> None:
-        folder = folder_of(OPEN_POLICY)
-        assert folder is not None
+    def __init__(self, policy: Drawing, name: str | None = None) -> None:
+        """`name` is that of the default provider when a log or a state was written."""
         self._policy = policy
-        self._default = OnnxPolicy(folder)
+        self._load(name or OPEN_POLICY)
+
+    def _load(self, name: str) -> None:
+        if name not in NODE_POLICIES:
+            raise PolicyError(f"the target of a handover must be {' or '.join(NODE_POLICIES)}, got {name}; upgrade wwwserve")
+        self.name, self._default = name, OnnxPolicy(shipped_folder(name))
+        self._default.lacks_market = False  # the quote stays that of the policy
 
     @property
     def next_draws(self) -> Draws:
@@ -57,14 +61,12 @@ class Standby:
         saved, decisions = self._resumed
         return saved._replace(decisions=saved.decisions + max(draws.decisions - decisions, 0))
 
-    def resume(self, saved: Draws) -> None:
+    def resume(self, saved: Draws, name: str) -> None:
         """Continue from earlier draws. They advance with the policy, which is the caller's and stays as it is."""
+        if name != self.name:
+            self._load(name)
         draws = self._policy.next_draws
         self._resumed = None if saved == draws else (saved, draws.decisions)
-
-    def follow_policy(self) -> None:
-        """Undo `resume`."""
-        self._resumed = None
 
     def take_over(self, levels: Actions, rows: np.ndarray, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """Replace the `rows`, a mask, of the levels that the policy has just chosen."""

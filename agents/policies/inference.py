@@ -13,9 +13,9 @@ from numpy.typing import NDArray
 os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # onnxruntime sends usage data to its maker by default
 import onnxruntime
 
+from wwwserve.agents.baselines.fleet_rules import CEILING, TargetRule, has_load, is_surplus, switch
 from wwwserve.agents.policies.adapters import without_release
 from wwwserve.agents.policies.flat_actions import FlatActions
-from wwwserve.agents.policies.fleet_rules import CEILING, TargetRule, has_load, is_surplus, switch
 from wwwserve.agents.policies.interface import (
     Actions,
     Sampling,

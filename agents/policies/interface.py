@@ -1,8 +1,11 @@
 """What a policy is, and the checks of masks and levels that all policies share."""
 
 import copy
+import io
+import pickle
 import warnings
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Protocol, Self, TypeVar, cast
 
 import numpy as np
@@ -16,6 +19,12 @@ HEADS = len(ACTION_NVEC)
 
 Actions = NDArray[np.int64]
 Whole = TypeVar("Whole")
+_SHARED_CLASSES = {
+    *("builtins.type", "builtins.function"),
+    *("stable_baselines3.BaseAlgorithm", "stable_baselines3.VecEnv", "wwwserve.BatchedMarket"),
+    *("gymnasium.Env", "gymnasium.VectorEnv", "pettingzoo.ParallelEnv", "pettingzoo.AECEnv", "torchrl.EnvBase"),
+}
+"""What a copy of a policy shares with it, by package and name, so that none has to be imported."""
 
 
 class Policy(Protocol):
@@ -64,21 +73,48 @@ class Sampling:
         self._seed = seed
 
 
-def copy_of(whole: Whole, policies: Iterable[object]) -> Whole:
-    """Make a deep copy that shares those of its `policies` that cannot be copied, such as one with a lock or an ONNX runtime.
+def copy_of(whole: Whole, policies: Iterable[object], *, separate: bool = False) -> Whole:
+    """Make a deep copy, in which `policies` keep the trainers and environments that they hold.
 
-    One whose seed the copy may change shares only such attributes.
+    The copy also shares a policy that cannot be copied, such as one with a lock or an ONNX runtime. With `separate`, and where
+    the copy may change its seed, it shares only such attributes.
     """
     memo: dict[int, Any] = {}
     for policy in policies:
-        if not _try_copy(policy, memo):
-            if isinstance(policy, Sampling):
-                for value in vars(policy).values():
-                    if not _try_copy(value, memo):
-                        memo[id(value)] = value
-            else:
-                memo[id(policy)] = policy
+        memo |= _SharedParts.of(policy)
+        if _try_copy(policy, memo):
+            continue
+        if separate or isinstance(policy, Sampling):
+            for value in getattr(policy, "__dict__", {}).values():
+                memo |= _SharedParts.of(value)
+                if not _try_copy(value, memo):
+                    memo[id(value)] = value
+            if not _try_copy(policy, memo):
+                raise PolicyError(f"{type(policy).__name__}: cannot be copied to play several episodes at once; pass its class")
+        else:
+            memo[id(policy)] = policy
     return copy.deepcopy(whole, memo)
+
+
+class _SharedParts(pickle.Pickler):
+    """Visits what a deep copy would, and stops at each of _SHARED_CLASSES."""
+
+    parts: dict[int, Any]
+
+    @classmethod
+    def of(cls, value: object) -> dict[int, Any]:
+        visitor = cls(io.BytesIO())
+        visitor.parts = {}
+        with suppress(Exception):  # `_try_copy` then fails too
+            visitor.dump(value)
+        return visitor.parts
+
+    def persistent_id(self, part: Any) -> int | None:
+        names = (f"{kind.__module__.partition('.')[0]}.{kind.__name__}" for kind in type(part).__mro__)
+        if _SHARED_CLASSES.isdisjoint(names):
+            return None
+        self.parts[id(part)] = part
+        return id(part)
 
 
 def _try_copy(value: object, memo: dict[int, Any]) -> bool:

@@ -8,10 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from wwwserve.agents.policies.autoscalers import AUTOSCALERS
-from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
-from wwwserve.agents.policies.fleet_rules import FloorOnly, TargetRule
-from wwwserve.agents.policies.hindsight import Hindsight
+from wwwserve.agents.baselines.autoscalers import AUTOSCALERS
+from wwwserve.agents.baselines.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
+from wwwserve.agents.baselines.fleet_rules import FloorOnly, TargetRule
+from wwwserve.agents.baselines.hindsight import Hindsight
+from wwwserve.agents.baselines.rules import RULES
+from wwwserve.agents.baselines.strangers import STRANGERS
 from wwwserve.agents.policies.inference import OnnxPolicy, PartlyFixedPolicy
 from wwwserve.agents.policies.interface import Policy, Sampling
 from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, member_seed
@@ -29,8 +31,6 @@ from wwwserve.agents.policies.registry import (
     read_card,
     split_quote,
 )
-from wwwserve.agents.policies.rules import RULES
-from wwwserve.agents.policies.strangers import STRANGERS
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import NOOP
 from wwwserve.market.observation import FLEET_VERSION

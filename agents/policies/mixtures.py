@@ -6,18 +6,17 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from wwwserve.agents.baselines.autoscalers import Autoscaler, PricingAutoscaler, PricingRule, TunedAutoscaler
+from wwwserve.agents.baselines.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
+from wwwserve.agents.baselines.hindsight import Hindsight
+from wwwserve.agents.baselines.rules import specialist, specialist_with_quotes
 from wwwserve.agents.policies.adapters import AlwaysOn, FixedMarkup, OnOrOff
-from wwwserve.agents.policies.always_on import AlwaysOnCheck, is_always_on
-from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, PricingRule, TunedAutoscaler
-from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
-from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
 from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, card_of, check_price_level, copy_of, head_count
 from wwwserve.agents.policies.policy_warnings import LOGGER
 from wwwserve.agents.policies.registry import Controller, Dispatch, PolicyError, check_markups, market_difference, task_difference
-from wwwserve.agents.policies.rules import specialist, specialist_with_quotes
-from wwwserve.agents.policies.supervisor import Supervisor
-from wwwserve.conf.validation import warn_once
+from wwwserve.agents.policies.supervisor import supervise
+from wwwserve.errors import warn_once
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
@@ -102,7 +101,7 @@ class LoadedPolicy:
             self.attach(env.market.batch)
             env.market.batch.set_quote(self.quote, [env.provider])
         elif hasattr(env, "batch"):
-            self.install(getattr(env, "own_batch", env.batch))
+            self.install(env.batch_to_install_in() if hasattr(env, "own_batch") else env.batch)
         elif parts := getattr(env, "envs", None) or getattr(env, "batches", None):  # a vector of environments, or a mixture
             for part in parts:
                 self.install(part)
@@ -122,13 +121,11 @@ class LoadedPolicy:
         if not hasattr(market, "set_quote"):  # a user's own market class may not have it
             return
         self.adapt(market.terms)
-        self._hold_always_on(market)
         market.set_quote(self.quote)
         for provider, override in self.overrides.items():
             market.set_quote(override.quote, [provider])
         self.attach(market)
-        if market.scenario.limits.as_trained:
-            market.supervisor = Supervisor(market, [self.of_provider(provider).policy for provider in range(market.providers)])
+        supervise(market, [self.of_provider(provider).policy for provider in range(market.providers)])
 
     def warn_of_other_market(self, market: "BatchedMarket") -> None:
         """Warn of each trained policy whose task or kind of market was another."""
@@ -146,14 +143,6 @@ class LoadedPolicy:
         if not isinstance(self.policy, Lineup):
             return self
         return replace(self.policy.members[provider % len(self.policy.members)], name=self.name, quote=self.quote)
-
-    def _hold_always_on(self, market: "BatchedMarket") -> None:
-        """Exempt the engines of `always_on` from the release of an idle market, which a target enforces on any policy."""
-        default = self.policy.default if isinstance(self.policy, MixedPolicy) else self
-        policies = [self.overrides.get(provider, default).policy for provider in range(market.providers)]
-        if market.scenario.limits.target_attainment:
-            is_held = [is_always_on(policy) for policy in policies]
-            market.hold_engines(is_held, AlwaysOnCheck(policies) if any(is_held) else None)
 
     def attach(self, market: "BatchedMarket") -> None:
         """Give autoscalers the market whose engines they read."""
@@ -177,9 +166,12 @@ class LoadedPolicy:
             if isinstance(party, OnnxPolicy | UniformPolicy):
                 party.seek(networks, decisions)
 
-    def with_draws_of(self, seed: int) -> "LoadedPolicy":
-        """Return a copy whose draws differ for each `seed`. A policy that was loaded with 0 or `seed` draws as if with `seed`."""
-        twin = copy_of(self, self._parties())
+    def with_draws_of(self, seed: int, *, separate: bool = False) -> "LoadedPolicy":
+        """Return a copy whose draws differ for each `seed`. A policy that was loaded with 0 or `seed` draws as if with `seed`.
+
+        separate   give an object that cannot be copied as a whole a copy of each attribute that can
+        """
+        twin = copy_of(self, self._parties(), separate=separate)
         sampling = [party for party in twin._parties() if isinstance(party, Sampling)]  # noqa: SLF001 - of this class
         seeds = {party: party.sample_seed for party in sampling if party.sample_seed is not None}
         first = next(iter(seeds.values()), 0)

@@ -3,8 +3,8 @@
 Live nodes import this module, so its parts must not import learners or environments.
 """
 
+from wwwserve.agents.baselines.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.adapters import AlwaysOn, FixedMarkup, OnOrOff, without_release
-from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.inference import (
     CERTAIN,
     INPUT,

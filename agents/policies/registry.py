@@ -14,8 +14,9 @@ from typing import Any, Literal, NamedTuple
 import yaml
 
 from wwwserve.conf import ConfigError
-from wwwserve.conf.files import parse_yaml
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.files import parse_cached
+from wwwserve.conf.paths import with_other_policies
+from wwwserve.errors import warn_once
 from wwwserve.games import DISPATCH, ELASTIC, FLEET, GAMES, OPEN, TUNED_OPEN_RULES
 from wwwserve.market.action import (
     ACCEPT_LEVELS,
@@ -30,11 +31,13 @@ from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, Ma
 from wwwserve.market.observation import NAMES_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
-from wwwserve.reserve_model import NAMED_RESERVES
+from wwwserve.reserve_model import LEARNED, NAMED_RESERVES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
 ROOT = Path(__file__).resolve().parents[2]
+SHIPPED = ROOT / FOLDER, ROOT / FOLDER / "other"
+"""The folders of the recommended policies, and of the rest."""
 HELD = re.compile(rf":((?:[0-{LEVELS - 1}x]-){{2}}[0-{LEVELS - 1}x](?:-(?:x|\d+))?)$")
 """Behind the name of a trained policy: levels that are held fixed, such as ppo_wwwserve:x-x-4; what the others are worth shows."""
 CLASS = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
@@ -66,6 +69,10 @@ ELASTIC_KINDS = {name: _BUILT_IN[name] for name in ELASTIC.rules}
 FLEET_KINDS = {name: _BUILT_IN[name] for name in FLEET.rules}
 OPEN_KINDS = {name: _BUILT_IN[name] for name in OPEN.rules}
 OPEN_POLICY = OPEN.policy
+FORMER_OPEN_POLICY = "ppo_provider_v4"
+"""The target of each handover in event logs and saved states up to 0.17.0, which do not name it."""
+NODE_POLICIES = OPEN_POLICY, FORMER_OPEN_POLICY
+"""These are made for the limits of a default node, so they are not served as trained."""
 PROVIDER_POLICY = ELASTIC.policy
 TARGET_POLICY = FLEET.policy
 THIS_POLICY = "this policy"
@@ -149,9 +156,18 @@ def _find(text: str) -> Named:
     return Named("policy", "market", levels, folder)
 
 
+def shipped_folder(name: str) -> Path:
+    recommended, other = SHIPPED
+    return other / name if os.access(other / name / CARD_FILE, os.F_OK) else recommended / name
+
+
+def is_shipped(folder: Path) -> bool:
+    return folder.resolve().parent in SHIPPED
+
+
 def _warn_if_ambiguous(name: str) -> None:
     """Say which policy a name selects if the user has trained one with the name of a built-in or shipped one."""
-    shipped = ROOT / FOLDER / name
+    shipped = shipped_folder(name)
     is_path = "/" in name or os.sep in name
     if is_path or not (name in _BUILT_IN or os.access(shipped / CARD_FILE, os.F_OK)):
         return
@@ -167,16 +183,20 @@ def _warn_if_ambiguous(name: str) -> None:
         warn_once(f"policy {name}: using the policy that comes with wwwserve; for your own of this name, write ./{own[0]}")
 
 
+def is_built_in(name: str) -> bool:
+    return name in _BUILT_IN or _is_constant(name)
+
+
 def folder_of(name: str) -> Path | None:
     """Find the folder of a policy: by its path, in FOLDER here, or among those that are shipped; None for a policy without one."""
     name = split_quote(name)[0]
-    if name in _BUILT_IN or _is_constant(name):
+    if is_built_in(name):
         return None
     return _existing_folder(HELD.sub("", name))
 
 
 def _existing_folder(name: str) -> Path | None:
-    places = (Path(name), Path(FOLDER) / name, ROOT / name, ROOT / FOLDER / name)
+    places = [with_other_policies(folder / name) for folder in (Path(), Path(FOLDER), ROOT, ROOT / FOLDER)]
     return next((folder for folder in places if os.path.isdir(folder)), None)  # noqa: PTH112 - Path raises if it may not look
 
 
@@ -222,7 +242,7 @@ def policy_files(folder: Path) -> list[Path]:
 
 def trained() -> dict[str, Path]:
     """List the folders of trained policies by name: those in FOLDER here, and the shipped ones."""
-    found = [path.parent for folder in (ROOT / FOLDER, Path(FOLDER)) for path in folder.glob(f"[!.]*/{CARD_FILE}")]
+    found = [path.parent for folder in (*SHIPPED, Path(FOLDER)) for path in folder.glob(f"[!.]*/{CARD_FILE}")]
     return {folder.name: folder for folder in sorted(found, key=lambda folder: folder.name)}
 
 
@@ -279,6 +299,12 @@ def advised_make_or_buy(card: Mapping[str, Any]) -> bool | None:
     return None
 
 
+def advised_limits(card: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the limits under which a node serves a policy as trained, by the keys of a scenario's `limits`."""
+    advice = {"reserve": advised_reserve(card) or LEARNED, "as_trained": True, "make_or_buy": advised_make_or_buy(card)}
+    return {key: value for key, value in advice.items() if value is not None}
+
+
 def sets_prices(name: str) -> bool:
     """Whether a built-in or trained policy has a price head; a user's class is not imported to find out."""
     named = find(name)
@@ -307,7 +333,7 @@ def read_card(folder: Path) -> dict[str, Any]:
             raise PolicyError(f"{folder}: is not a policy, since it has no {CARD_FILE}; name {which} inside it: {listed}{more}")
         raise PolicyError(f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, from wwwserve train")
     try:
-        card = parse_yaml(path.read_bytes(), str(path))
+        card = parse_cached(path.read_bytes(), str(path))
     except ConfigError as error:
         raise PolicyError(str(error)) from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:

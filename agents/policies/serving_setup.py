@@ -6,10 +6,19 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
-from wwwserve.agents.policies.registry import CARD_FILE, advised_make_or_buy, advised_reserve, folder_of, read_card, sets_prices
+from wwwserve.agents.policies.registry import (
+    CARD_FILE,
+    NODE_POLICIES,
+    advised_make_or_buy,
+    advised_reserve,
+    folder_of,
+    read_card,
+    sets_prices,
+)
 from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, trained_terms, training_in
 from wwwserve.conf import ConfigError
 from wwwserve.games import OPEN
+from wwwserve.limits import ADVISED, node_defaults
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
@@ -17,7 +26,6 @@ from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.reserve_model import FORMULA, LEARNED
-from wwwserve.served_limits import ADVISED, served_limits
 
 AS_TRAINED = "capacity.as_trained"
 MISS_COST, MISS_WORTH, TARGET = "capacity.miss_cost", "capacity.miss_worth_s", "capacity.target_attainment"
@@ -104,7 +112,7 @@ class PolicyCard:
     @property
     def is_served_as_trained(self) -> bool:
         """The default of `capacity.as_trained`. The default provider is made for a node's limits, and others hand over to it."""
-        return bool(self.training or self.fleet_training) and folder_of(self.name) != folder_of(OPEN.policy)
+        return bool(self.training or self.fleet_training) and folder_of(self.name) not in map(folder_of, NODE_POLICIES)
 
 
 @dataclass(frozen=True)
@@ -285,7 +293,8 @@ def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], sc
         return Setup(market, terms, {}, training)
     sets_reserve = bool(scenario) and own.get("reserve") not in (FORMULA, None)
     is_reserve_set = any(place + key in given for place in ("env.limits.", "node.capacity.") for key in ("reserve", "headroom"))
-    adviser = None if sets_reserve or is_reserve_set else next((card for card in cards if card.reserve), None)
+    advisers = (card for card in cards if card.reserve and card.is_served_as_trained)  # the default provider needs no advice
+    adviser = None if sets_reserve or is_reserve_set else next(advisers, None)
     limits = _limits_of_nodes(own, given, adviser.reserve if adviser else None, as_trained=as_trained)
     is_open = own.get("make_or_buy") is None and f"{NODE_WORD}capacity.make_or_buy" not in given
     if as_trained and limits and is_open and any(card.make_or_buy is False for card in cards):
@@ -332,7 +341,7 @@ def _limits_of_nodes(own: Mapping[str, Any], given: Mapping[str, Any], advised: 
     if advised:
         limits["reserve"] = advised
     has_headroom = "headroom" in limits or "env.limits.headroom" in given  # of the formula
-    for key, value in served_limits(own).items():
+    for key, value in node_defaults(own).items():
         if not (key == "reserve" and has_headroom):
             limits.setdefault(key, value)
     if has_target:

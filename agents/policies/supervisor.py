@@ -1,4 +1,8 @@
-"""Does for simulated providers under `env.limits.as_trained` what a node does around its policy, and counts who decides."""
+"""Does for simulated providers what a node does around its policy.
+
+Under a target, it exempts the engines of `always_on` from release. Under `env.limits.as_trained`, it hands over to the default
+provider, and counts who decides.
+"""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -8,18 +12,19 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from wwwserve.agents.baselines.always_on import has_always_on_levels, is_always_on
 from wwwserve.agents.policies.handover import Standby, was_trained_under_limits, why_no_handover
 from wwwserve.agents.policies.inference import Draws, OnnxPolicy
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.agents.policies.interface import Actions, Policy, card_of
-from wwwserve.agents.policies.registry import advised_make_or_buy, advised_reserve
-from wwwserve.conf.validation import warn_once
+from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, advised_make_or_buy, advised_reserve
+from wwwserve.errors import warn_once
+from wwwserve.limits import ADVISED
 from wwwserve.market.action import COMMIT, middle_price
 from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, OFF, ON
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
 from wwwserve.reserve_model import LEARNED
-from wwwserve.served_limits import ADVISED
 
 if TYPE_CHECKING:
     from wwwserve.envs.batch import BatchedMarket
@@ -45,22 +50,17 @@ class _Party:
 
 
 class Supervisor:
-    """A batch calls it with the levels of each step, and takes those that it returns."""
+    """The StepHook of an installed policy.
 
-    def __init__(self, market: "BatchedMarket", policies: Sequence[Policy]) -> None:
-        """Take the policy of each provider of a network."""
-        parties = []
-        for policy in {id(policy): policy for policy in policies}.values():
-            rows = np.flatnonzero(np.tile([one is policy for one in policies], market.networks))
-            if isinstance(policy, OnnxPolicy):
-                parties.append(_party(policy, rows, market, hands_over=why_no_handover(policy, market.terms) is None))
-            else:
-                parties.append(_Party(_Absent(str(getattr(policy, "name", "the policy")), card_of(policy)), rows))
-        self._begin(market, parties)
+    parties        empty unless the scenario has `as_trained`
+    is_always_on   (providers,): where `always_on` is installed under a target
+    """
 
-    def _begin(self, market: "BatchedMarket", parties: list[_Party]) -> None:
+    def __init__(self, market: "BatchedMarket", parties: list[_Party], is_always_on: np.ndarray) -> None:
         size = market.networks * market.providers
         self._parties = parties
+        self._is_always_on = is_always_on
+        self._was_offline = np.zeros((market.networks, market.providers), bool)  # at the previous step
         self._fields: dict[str, np.ndarray] = {}
         for party in parties:
             for name, value in _fields_for(party.policy, market).items():
@@ -72,6 +72,20 @@ class Supervisor:
         """Those of the latest step, whoever chose them."""
 
     def __call__(self, market: "BatchedMarket", levels: Actions) -> Actions:
+        if self._is_always_on.any():
+            self._renew_holds(market, levels)
+        self.levels = self._hand_over(market, levels) if self._parties else levels
+        return self.levels
+
+    def _renew_holds(self, market: "BatchedMarket", levels: Actions) -> None:
+        """A provider's first levels in an episode, or after it was offline, tell whether `always_on` still plays it."""
+        is_first = (market.steps_taken() == 0)[:, None] | self._was_offline
+        self._was_offline[:] = market.observations[..., AT.online] == 0.0
+        if is_first.any():
+            plays = self._is_always_on & has_always_on_levels(market.observations, market.masks, levels)
+            market.hold_engines(np.where(is_first, plays, market.is_held))
+
+    def _hand_over(self, market: "BatchedMarket", levels: Actions) -> Actions:
         observations = market.observations.reshape(len(levels), -1)
         masks = market.masks.reshape(len(levels), -1)
         is_new = np.repeat(market.steps_taken() == 0, market.providers)
@@ -80,7 +94,7 @@ class Supervisor:
         self._counts[:, is_new] = 0.0
         was_handed_over = self._is_handed_over.copy()
         is_overridden = ~is_new & (is_on != self._left_on)
-        self.levels = levels = _with_price(levels, market)
+        levels = _with_price(levels, market)
         for party in self._parties:
             rows = party.rows
             is_overridden[rows] |= _is_masked(party.policy, levels[rows], is_on[rows])
@@ -97,40 +111,27 @@ class Supervisor:
 
     def save(self) -> dict[str, np.ndarray]:
         """Return its part of a batch's saved state."""
+        state = {"is_always_on": self._is_always_on.copy(), "was_offline": self._was_offline.copy()}
+        if not self._parties:
+            return state
         draws = [party.standby and party.standby.next_draws for party in self._parties]
-        state = {"supervisor": np.array(self._description), "supervisor_draws": np.array(json.dumps(draws, default=int).encode())}
+        state |= {"supervisor": np.array(self._description), "supervisor_draws": np.array(json.dumps(draws, default=int).encode())}
+        for standby in filter(None, (party.standby for party in self._parties)):  # all have the same
+            state["supervisor_standby"] = np.array(standby.name.encode())
         return state | {name: array.copy() for name, array in self._memory().items()}
 
-    def is_in(self, state: Mapping[str, np.ndarray]) -> bool:
-        """Whether a state was saved with the same policies."""
-        return "supervisor" in state and self._description == state["supervisor"].item()
+    def parties_if_saved_in(self, state: Mapping[str, np.ndarray]) -> list[_Party]:
+        """Return its parties if a state was saved with the same policies, and otherwise none."""
+        return self._parties if self._description == state["supervisor"].item() else []
 
-    def forget(self) -> None:
-        """Begin again, as if the policies had just been installed."""
-        self.levels = self.levels.copy()  # callers keep those of earlier steps
-        for array in self._memory().values():
-            array[:] = 0
-        self._left_on[:] = True
-
-    def follow_policies(self) -> None:
-        """Take the draws of the policies again, instead of those of a restored state."""
-        for party in self._parties:
-            if party.standby:
-                party.standby.follow_policy()
-
-    def restore(self, market: "BatchedMarket", state: Mapping[str, np.ndarray]) -> None:
-        """Continue from a saved state. If that has other policies, their cards and draws stand for them."""
-        if not self.is_in(state):
-            parties = [
-                _party(_Absent(name, card), np.array(rows), market, hands_over=hands_over)
-                for name, card, rows, hands_over in json.loads(state["supervisor"].item())
-            ]
-            self._begin(market, parties)
-            del self._description
+    def load_memory(self, state: Mapping[str, np.ndarray]) -> None:
+        self._was_offline[:] = state.get("was_offline", False)
+        if not self._parties:
+            return
+        standby = state["supervisor_standby"].item().decode() if "supervisor_standby" in state else FORMER_OPEN_POLICY
         for party, draws in zip(self._parties, json.loads(state["supervisor_draws"].item()), strict=True):
             if party.standby:
-                party.standby.resume(Draws(*draws))
-        self.levels = self.levels.copy()  # callers keep those of earlier steps
+                party.standby.resume(Draws(*draws), standby)
         for name, array in self._memory().items():
             array[:] = state[name]
 
@@ -157,10 +158,39 @@ class Supervisor:
             self._fields[name][rows] = value
 
     def shares(self, networks: int) -> dict[str, np.ndarray]:
-        """Return the metrics of each network's episode so far."""
+        """Return the metrics of each network's episode so far; there are none without `as_trained`."""
+        if not self._parties:
+            return {}
         decisions, handed_over, overridden = self._counts.reshape(3, networks, -1).sum(axis=2)
         decisions = np.maximum(decisions, 1.0)
         return {"handed_over_share": handed_over / decisions, "overridden_share": overridden / decisions}
+
+
+def supervise(market: "BatchedMarket", policies: Sequence[Policy]) -> None:
+    """Give a batch the supervisor and the holds that the policy of each provider needs, in place of its present ones."""
+    limits, parties = market.scenario.limits, []
+    for policy in {id(policy): policy for policy in policies}.values() if limits.as_trained else ():
+        rows = np.flatnonzero(np.tile([one is policy for one in policies], market.networks))
+        if isinstance(policy, OnnxPolicy):
+            parties.append(_party(policy, rows, market, hands_over=why_no_handover(policy, market.terms) is None))
+        else:
+            parties.append(_Party(_Absent(str(getattr(policy, "name", "the policy")), card_of(policy)), rows))
+    is_held = np.array([bool(limits.target_attainment) and is_always_on(policy) for policy in policies])
+    market.hold_engines(is_held)
+    market.supervisor = Supervisor(market, parties, is_held) if parties or is_held.any() else None
+
+
+def restore_supervisor(market: "BatchedMarket", state: Mapping[str, np.ndarray]) -> Supervisor:
+    """Make the supervisor of a saved state. Unless its policies are installed, their cards and draws stand for them."""
+    parties: list[_Party] = []
+    if "supervisor" in state and market.scenario.limits.as_trained:
+        parties = (market.supervisor and market.supervisor.parties_if_saved_in(state)) or [
+            _party(_Absent(name, card), np.array(rows), market, hands_over=hands_over)
+            for name, card, rows, hands_over in json.loads(state["supervisor"].item())
+        ]
+    supervisor = Supervisor(market, parties, np.array(state.get("is_always_on", np.zeros(market.providers, bool))))
+    supervisor.load_memory(state)
+    return supervisor
 
 
 def _party(policy: OnnxPolicy | _Absent, rows: np.ndarray, market: "BatchedMarket", *, hands_over: bool) -> _Party:

@@ -18,9 +18,9 @@ from stable_baselines3 import PPO
 from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.vec_env import DummyVecEnv, VecNormalize
 
-from wwwserve.agents.policies import export as exporting
-from wwwserve.agents.policies.actors import Actor
-from wwwserve.agents.policies.export import add_scores, export
+from wwwserve.agents.export import export as exporting
+from wwwserve.agents.export.actors import Actor
+from wwwserve.agents.export.export import add_scores, export
 from wwwserve.agents.policies.policy import OnnxPolicy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError
 from wwwserve.market.action import MASK_SIZE
@@ -170,7 +170,7 @@ def test_a_policy_of_another_layout_is_refused(tmp_path: Path, width: int, level
 def test_a_foreign_model_is_exported_without_an_origin(tmp_path: Path) -> None:
     model = learner(width=95)
     model.num_timesteps = 7
-    card = OnnxPolicy(export(model, tmp_path / "mine", decision_interval_s=50)).card
+    card = OnnxPolicy(export(model, tmp_path / "mine", decision_interval_s=50, check_environment=False)).card
     assert (card["observation"]["version"], card["action"]["interval_s"], card["training"]["agent_steps"]) == (3, 50, 7)
 
 
@@ -197,7 +197,7 @@ def normalized_env() -> VecNormalize:
 def test_the_statistics_of_vec_normalize_are_exported(kind, network, tmp_path) -> None:
     env, rows = normalized_env(), observations(500)
     model = kind(network, env, seed=0, device="cpu")
-    policy = OnnxPolicy(export(model, tmp_path / "normalized"), sample_seed=None)
+    policy = OnnxPolicy(export(model, tmp_path / "normalized", check_environment=False), sample_seed=None)
     policy.reset(20.0)
     expected, _ = model.predict(env.normalize_obs(rows), deterministic=True)
     assert (policy.logits(rows).reshape(-1, 3, 5).argmax(-1) == expected).mean() > 0.999
@@ -220,5 +220,5 @@ class IdleBonus(ActorCriticPolicy):
 
 def test_a_policy_that_acts_differently_on_real_observations_is_refused(tmp_path: Path) -> None:
     with pytest.raises(PolicyError, match="x: the export must act as IdleBonus does"):
-        export(PPO(IdleBonus, Still(), seed=0, device="cpu"), tmp_path / "x")
+        export(PPO(IdleBonus, Still(), seed=0, device="cpu"), tmp_path / "x", check_environment=False)
     assert list(tmp_path.iterdir()) == []

@@ -49,7 +49,7 @@ def train_and_export(folder, algorithm, layers, activation, view, interval_s, he
         own.append(f"agents.policy_class=own_networks:{name}_{layers}")
     policy = train([*market, *own], folder)
     stated = {"decision_interval_s": interval_s, "price_levels": price_levels} if name == "mappo" else {}
-    return policy, MarketVecEnv(batch), export(policy, folder / "ours", **stated)
+    return policy, MarketVecEnv(batch), export(policy, folder / "ours", check_environment=False, **stated)
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])

@@ -1,29 +1,33 @@
 """An export acts as the policy did in its own environment, or is refused with the cause."""
 
-import gc
 import logging
 import sys
-import threading
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import gymnasium
 import numpy as np
 import pytest
 import torch
-from sb3_contrib import QRDQN, MaskablePPO
+from gymnasium.wrappers import RecordEpisodeStatistics, TimeLimit, TransformAction, TransformObservation
+from sb3_contrib import QRDQN, MaskablePPO, RecurrentPPO
 from sb3_contrib.common.wrappers import ActionMasker
-from stable_baselines3 import DQN, PPO
-from stable_baselines3.common.vec_env import VecEnvWrapper, VecMonitor, VecNormalize
+from stable_baselines3 import A2C, DQN, PPO
+from stable_baselines3.common.callbacks import CheckpointCallback
+from stable_baselines3.common.evaluation import evaluate_policy
+from stable_baselines3.common.vec_env import DummyVecEnv, SubprocVecEnv, VecEnvWrapper, VecFrameStack, VecMonitor, VecNormalize
 
 import wwwserve
 from wwwserve import PolicyError, export, load_trained
-from wwwserve.agents.policies.export_environment import check_environment
+from wwwserve.agents.export.source import read_source
+from wwwserve.agents.export.trainers import check_training
 from wwwserve.envs.selection import Selection
-from wwwserve.market.observation import AT
 
 EVERYTHING = Selection(106, wwwserve.terms("open").markups)
+COMMIT = {"heads": ["commit"]}
+STEPS = 16
 
 
 def markets(**selection):
@@ -31,17 +35,23 @@ def markets(**selection):
     return wwwserve.MarketVecEnv(batch, **selection)
 
 
-def provider():
-    return wwwserve.ProviderEnv("waves", others="random", market="open")
+def provider(**arguments):
+    return wwwserve.ProviderEnv("waves", others="random", market="open", **arguments)
 
 
 class Roots(VecEnvWrapper):
+    transform = staticmethod(np.sqrt)
+
     def reset(self):
-        return np.sqrt(self.venv.reset())
+        return self.transform(self.venv.reset())
 
     def step_wait(self):
         seen, *rest = self.venv.step_wait()
-        return np.sqrt(seen), *rest
+        return self.transform(seen), *rest
+
+
+class Shifted(Roots):
+    transform = staticmethod(lambda seen: seen + 1)
 
 
 class Twice(gymnasium.Wrapper):
@@ -55,160 +65,241 @@ class Noise(gymnasium.ObservationWrapper):
         return (observation + self.np_random.normal(0.0, 0.02, observation.shape)).clip(0.0, 1.0).astype(np.float32)
 
 
-class Exploration(gymnasium.ActionWrapper):
-    def action(self, action):
-        return self.np_random.integers(self.action_space.nvec) if self.np_random.random() < 0.25 else action
-
-
-class NoisyLoad(Noise):
-    def observation(self, observation):
-        return np.where(np.arange(106) == AT.load_fast, super().observation(observation), observation)
-
-
-class Stale(gymnasium.ObservationWrapper):
-    """Shows the previous observation at every `period`-th step."""
-
-    def __init__(self, env, period=8):
-        super().__init__(env)
-        self.period, self.history = period, []
+class Late(gymnasium.ObservationWrapper):
+    previous = None
 
     def observation(self, observation):
-        self.history.append(observation)
-        return self.history[-2:][0 if len(self.history) % self.period == 0 else -1]
+        shown, self.previous = observation if self.previous is None else self.previous, observation
+        return shown
 
 
-class Outage(gymnasium.ActionWrapper):
-    def action(self, action):
-        return np.array([*action[:2], 0, action[3]]) if self.np_random.random() < 0.15 else action
+class ClippedButLast(gymnasium.ObservationWrapper):
+    count = 0
+
+    def observation(self, observation):
+        self.count += 1
+        return observation.clip(max=0.9) if self.count < STEPS - 2 else observation
 
 
-class OneSeat(VecEnvWrapper):
-    """Plays a constant for all slots but the first, and may show them as offline."""
+class Recorder(gymnasium.Wrapper):
+    steps = 0
 
-    hides = False
+    def step(self, action):
+        self.steps += 1
+        return super().step(action)
 
+
+class VecRecorder(VecEnvWrapper):
     def reset(self):
-        return self.shown(self.venv.reset())
-
-    def step_async(self, actions):
-        self.venv.step_async(np.where(np.arange(self.num_envs)[:, None] > 0, [4, 1, 4, 2], actions))
+        return self.venv.reset()
 
     def step_wait(self):
-        seen, *rest = self.venv.step_wait()
-        return self.shown(seen), *rest
-
-    def shown(self, seen):
-        seen[1:, AT.online] *= not self.hides
-        return seen
+        return self.venv.step_wait()
 
 
-class OneVisibleSeat(OneSeat):
-    hides = True
+class Scaled(gymnasium.RewardWrapper):
+    def reward(self, reward):
+        return reward / 10
 
 
-@pytest.mark.parametrize("wrapper", [Noise, NoisyLoad, Exploration, Stale, Outage])
-def test_a_change_that_only_serves_the_training_gets_a_warning(wrapper):
-    with pytest.warns(UserWarning, match="adds random noise, or changes some"):
-        check_environment(PPO("MlpPolicy", wrapper(provider()), seed=0), EVERYTHING, "mine", has_interval=False)
+def roots(**selection):
+    return TransformObservation(provider(**selection), np.sqrt, None)
 
 
-def test_a_mask_that_is_rarely_narrowed_gets_a_warning():
-    env = ActionMasker(provider(), lambda env: env.action_masks() & ((np.arange(20) != 4) | (env.np_random.random() > 0.2)))
-    with pytest.warns(UserWarning, match="changes some"):
-        check_environment(MaskablePPO("MlpPolicy", env, seed=0), EVERYTHING, "mine", has_interval=False)
+def capped(**selection):
+    return TransformAction(provider(**selection), lambda levels: np.minimum(levels, 3), None)
 
 
-def test_seats_that_the_learner_never_plays_are_no_transform():
-    check_environment(PPO("MlpPolicy", VecNormalize(OneVisibleSeat(markets())), seed=0), EVERYTHING, "mine", has_interval=False)
-    with pytest.warns(UserWarning, match="changes some"):
-        check_environment(PPO("MlpPolicy", OneSeat(markets()), seed=0), EVERYTHING, "mine", has_interval=False)
+def normalised(env, **settings):
+    return VecNormalize(DummyVecEnv([lambda: env]), **settings)
 
 
-def test_the_check_leaves_no_trace_of_its_steps(tmp_path, capfd):
-    steps, file = [], tmp_path / "record"
-    file.write_text("training")
-
-    class Recorder(gymnasium.Wrapper):
-        def step(self, action):
-            steps.append(action)
-            file.write_text("overwritten")
-            np.save(tmp_path / "action", action)
-            print(action, file=log, flush=True)
-            print(action)
-            return super().step(action)
-
-    env = gymnasium.wrappers.TransformObservation(Recorder(provider()), np.square, None)
-    with (tmp_path / "log").open("w") as log, pytest.raises(PolicyError, match="transform observations"):
-        check_environment(PPO("MlpPolicy", env), EVERYTHING, "mine", has_interval=False)
-    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"record": "training", "log": ""}
-    assert (steps, capfd.readouterr().out) == ([], "")
+def trained(algorithm, env, steps=STEPS, **learning):
+    settings = {"buffer_size": 1000} if algorithm in (DQN, QRDQN) else {"n_steps": steps}
+    settings |= {"batch_size": steps, "n_epochs": 1} if algorithm in (PPO, MaskablePPO, RecurrentPPO) else {}
+    network = "MlpLstmPolicy" if algorithm is RecurrentPPO else "MlpPolicy"
+    model = algorithm(network, env, seed=0, policy_kwargs={"net_arch": [4]}, **settings)
+    return model.learn(steps * model.n_envs, **learning)
 
 
-def test_a_wrapper_that_would_change_files_otherwise_ends_the_check_with_a_warning(tmp_path):
-    env = gymnasium.wrappers.TransformReward(provider(), lambda _: tmp_path.rmdir())
-    with pytest.warns(UserWarning, match="cannot play a copy.*os.rmdir"):
-        check_environment(PPO("MlpPolicy", env), EVERYTHING, "mine", has_interval=False)
-    assert tmp_path.exists()
-
-
-def test_a_policy_whose_model_is_gone_warns_unless_it_gets_its_statistics(tmp_path):
-    env = VecNormalize(markets())
-    policy = PPO("MlpPolicy", env).policy
-    gc.collect()
-    with pytest.warns(UserWarning, match="no longer exists.*vec_normalize="):
-        export(policy, tmp_path / "raw")
-    assert load_trained(export(policy, tmp_path / "mine", vec_normalize=env)).policy.card["observation"]["normalized"]
+def check(policy, statistics=None, interval_s=20.0):
+    """Do the export's check without the seconds of its translation."""
+    source = read_source(policy, "mine", statistics, is_own_run=False)
+    check_training(source, source.selection or EVERYTHING, "mine", interval_s)
+    return source
 
 
 @pytest.mark.parametrize(
     ("algorithm", "make", "cause"),
     [
+        (PPO, roots, "transform observations.*TransformObservation"),
         (PPO, lambda: VecNormalize(Roots(markets())), "transform observations.*Roots"),
-        (PPO, lambda: gymnasium.wrappers.TransformObservation(provider(), np.square, None), "transform observations"),
-        (PPO, lambda: gymnasium.wrappers.TransformAction(provider(), np.zeros_like, None), "transform actions"),
-        (PPO, lambda: gymnasium.wrappers.TransformObservation(Noise(provider()), lambda seen: 0.9 * seen, None), "observations"),
-        (PPO, lambda: gymnasium.wrappers.TransformAction(provider(), lambda levels: levels.clip(1), None), "transform actions"),
-        (PPO, lambda: gymnasium.wrappers.TransformObservation(provider(), lambda seen: seen.round(2), None), "observations"),
-        (PPO, lambda: gymnasium.wrappers.TransformObservation(provider(), lambda seen: 1 - seen, None), "observations"),
-        (PPO, lambda: Stale(provider(), period=1), "transform observations"),
+        (PPO, lambda: Shifted(VecNormalize(markets())), "transform observations.*Shifted"),
+        (PPO, lambda: VecNormalize(VecNormalize(markets())), "transform observations"),
+        (PPO, lambda: VecFrameStack(markets(), 2), "wrappers that change observations"),
+        (PPO, lambda: ClippedButLast(provider()), "transform observations"),
+        (PPO, lambda: normalised(ClippedButLast(provider())), "cannot tell whether ClippedButLast"),
+        (PPO, lambda: Noise(provider()), "observations.*check_environment=False"),
+        (PPO, lambda: Late(provider()), "delay observations"),
         (PPO, lambda: Twice(provider()), "skip decisions"),
-        (MaskablePPO, lambda: ActionMasker(provider(), lambda _: np.arange(20) % 5 == 0), "narrow the action mask"),
+        (A2C, capped, "transform actions"),
+        (PPO, lambda: VecNormalize(DummyVecEnv([capped] * 8)), "transform actions"),
+        (DQN, lambda: normalised(capped(heads=["commit"])), "transform actions"),
+        (DQN, lambda: normalised(roots(heads=["commit"])), "transform observations"),
+        (MaskablePPO, lambda: ActionMasker(provider(), lambda env: env.action_masks() & (np.arange(20) != 4)), "action mask"),
     ],
 )
 def test_a_wrapper_that_changes_what_the_policy_sees_or_does_is_refused(algorithm, make, cause, tmp_path):
     with pytest.raises(PolicyError, match=cause):
-        export(algorithm("MlpPolicy", make()), tmp_path / "mine")
+        export(trained(algorithm, make()), tmp_path / "mine")
 
 
-def test_a_model_is_exported_once_it_has_a_plain_environment(tmp_path):
-    model = PPO("MlpPolicy", Roots(markets()))
-    with pytest.raises(PolicyError, match="set_env"):
-        export(model, tmp_path / "mine")
+@pytest.mark.parametrize(
+    ("algorithm", "make"),
+    [
+        (PPO, lambda: Recorder(TimeLimit(provider(provider=1), STEPS))),  # its episode has just ended
+        (A2C, lambda: normalised(Recorder(TimeLimit(provider(), 5)))),
+        (PPO, lambda: TransformObservation(provider(entries=["markup", "online"]), lambda seen: seen.clip(0, 1), None)),
+        (RecurrentPPO, lambda: VecRecorder(VecNormalize(markets(heads=["commit", "price"]), norm_obs=False))),
+        (MaskablePPO, lambda: VecRecorder(VecNormalize(VecRecorder(markets()), clip_obs=1.0))),
+        (MaskablePPO, lambda: ActionMasker(provider(actions="flat"), lambda env: env.action_masks())),
+        (DQN, lambda: normalised(Recorder(provider(heads=["commit"])))),
+    ],
+)
+def test_a_wrapper_that_changes_nothing_passes(algorithm, make):
+    model = trained(algorithm, make())
+    assert check(model).trainer is model
+
+
+def test_the_check_takes_no_step_and_passes_after_an_evaluation():
+    env = Recorder(provider())
+    model = trained(PPO, env)
+    evaluate_policy(model, model.get_env(), 1)
+    steps = env.steps
+    check(model)
+    assert env.steps == steps
+
+
+def test_repeated_actions_pass_with_their_interval():
+    assert check(trained(PPO, Twice(provider())), interval_s=40.0).trainer
+
+
+def test_before_any_step_only_known_wrappers_pass():
+    check(PPO("MlpPolicy", VecNormalize(VecMonitor(markets()))))
+    check(PPO("MlpPolicy", Scaled(RecordEpisodeStatistics(provider()))))
+    with pytest.raises(PolicyError, match="cannot tell whether Twice.*holds no step"):
+        check(PPO("MlpPolicy", Twice(provider())))
+
+
+def test_the_user_may_vouch_for_a_wrapper(tmp_path):
+    assert (export(trained(PPO, Noise(provider())), tmp_path / "mine", check_environment=False) / "policy.onnx").exists()
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore:.*fork")
+def test_markets_in_other_processes_are_compared(tmp_path):
+    with closing(SubprocVecEnv([lambda: Recorder(provider()), capped], "fork")) as env:
+        model = trained(PPO, env)
+        with pytest.raises(PolicyError, match="transform actions.*TransformAction"):
+            check(model)
+        model.save(tmp_path / "capped")
+    with pytest.raises(PolicyError, match="cannot tell whether TransformAction"):
+        check(PPO.load(tmp_path / "capped"))
+    with closing(SubprocVecEnv([lambda: Recorder(provider())] * 2, "fork")) as env:
+        model = trained(PPO, env)
+        check(model)
+        model.save(tmp_path / "open")
+        trained(PPO, Roots(env)).save(tmp_path / "roots")
+    check(PPO.load(tmp_path / "open"))
+    with pytest.raises(PolicyError, match="transform observations"):
+        check(PPO.load(tmp_path / "roots"))
+    with pytest.raises(PolicyError, match="closed SubprocVecEnv"):
+        check(model)
+    model.save(tmp_path / "model")
+    with pytest.raises(PolicyError, match="load it with env="):
+        check(PPO.load(tmp_path / "model"))
+    check(PPO.load(tmp_path / "model", provider(), force_reset=False))
+
+
+@pytest.fixture(params=[PPO, DQN])
+def saved(request, tmp_path):
+    """Train in an environment, and return a loader for each of a checkpoint and the final model."""
+    algorithm = request.param
+
+    def save(env):
+        trained(algorithm, env, callback=CheckpointCallback(STEPS - 3, str(tmp_path))).save(tmp_path / "final")
+        return [partial(algorithm.load, path) for path in tmp_path.glob("*.zip")]
+
+    return save
+
+
+def test_a_loaded_model_of_a_plain_environment_passes(saved):
+    for load in saved(Scaled(provider(**COMMIT))):
+        assert check(load()).statistics is check(load(provider(**COMMIT))).statistics is None
+        with pytest.raises(PolicyError, match="VecNormalize is new"):
+            check(load(normalised(provider(**COMMIT))))
+
+
+def test_a_model_that_learns_on_after_a_load_is_saved_with_its_new_environment(saved, tmp_path):
+    def continued(env):
+        load(env).learn(STEPS, reset_num_timesteps=False).save(tmp_path / "continued")
+        return load.func(tmp_path / "continued")
+
+    load = saved(provider(**COMMIT))[0]
+    assert check(continued(provider(**COMMIT))).statistics is None
+    with pytest.raises(PolicyError, match="cannot tell whether TransformAction"):
+        check(continued(capped(**COMMIT)))
+
+
+def test_a_loaded_model_of_a_recorded_environment_passes_with_its_last_observations(saved):
+    for load in saved(Recorder(provider(**COMMIT))):
+        assert check(load()).statistics is check(load(Recorder(provider(**COMMIT)))).statistics is None
+
+
+@pytest.mark.parametrize("make", [roots, capped, lambda **_: ActionMasker(provider(**COMMIT), lambda _: np.arange(5) > 0)])
+def test_a_loaded_model_of_a_converted_environment_is_refused(saved, make):
+    for load in saved(make(**COMMIT)):
+        for model in load(), load(provider(**COMMIT)):
+            with pytest.raises(PolicyError, match="cannot tell whether (Transform|ActionMasker)"):
+                check(model)
+
+
+def test_a_loaded_model_whose_observations_the_market_never_showed_is_refused(saved):
+    for load in saved(Roots(markets(**COMMIT))):
+        for model in load(), load(markets(**COMMIT)):
+            with pytest.raises(PolicyError, match="transform observations|cannot tell whether Roots"):
+                check(model)
+
+
+def test_a_loaded_model_needs_the_statistics_of_its_training(saved):
+    env = normalised(provider(**COMMIT), clip_obs=1.0)
+    for load in saved(env):
+        for model in load(), load(provider(**COMMIT)):
+            with pytest.raises(PolicyError, match="normalised observations.*vec_normalize="):
+                check(model)
+            assert check(model, env).statistics is env
+
+
+def test_a_loaded_model_whose_rewards_were_normalised_needs_no_statistics(saved):
+    for load in saved(normalised(provider(**COMMIT), norm_obs=False)):
+        assert check(load()).statistics is check(load(provider(**COMMIT))).statistics is None
+
+
+def test_a_plain_environment_does_not_hide_the_wrapper_of_the_training():
+    model = trained(PPO, Roots(markets()))
     model.set_env(markets())
-    assert (export(model, tmp_path / "mine") / "policy.onnx").exists()
+    with pytest.raises(PolicyError, match="transform observations"):
+        check(model)
 
 
-@pytest.mark.filterwarnings("error:.*cannot play a copy", "ignore:.*already wrapped")
-@pytest.mark.parametrize("make", [markets, lambda: wwwserve.ProviderEnv("tiny", others="random", market="open")])
-def test_the_check_passes_a_plain_environment_and_leaves_its_episodes_and_statistics(make, tmp_path):
-    def next_observations(*, checks):
-        inner = PPO("MlpPolicy", make(), seed=0).get_env()
-        env = VecNormalize(VecMonitor(inner, str(tmp_path / "log")))
-        model = MaskablePPO("MlpPolicy", env, seed=0)
-        env.reset()
-        if checks:
-            check_environment(model, EVERYTHING, "mine", has_interval=False)
-        with closing(env):
-            return env.step(np.zeros((env.num_envs, 4), int))[0], env.reset(), torch.rand(1).item()
-
-    np.testing.assert_equal(next_observations(checks=True), next_observations(checks=False))
-
-
-def test_an_environment_that_cannot_be_copied_warns():
-    env = VecMonitor(markets())
-    env.lock = threading.Lock()
-    with pytest.warns(UserWarning, match="cannot play a copy"):
-        check_environment(PPO("MlpPolicy", env), EVERYTHING, "mine", has_interval=False)
+def test_a_policy_needs_its_model_or_its_statistics():
+    env = VecNormalize(markets())
+    policy = PPO("MlpPolicy", env).policy
+    with pytest.raises(PolicyError, match="without its model.*vec_normalize="):
+        check(policy)
+    assert check(policy, env).statistics is env
+    model = PPO("MlpPolicy", env)
+    assert check(model.policy).statistics is env
 
 
 @pytest.mark.parametrize(("algorithm", "part"), [(DQN, "q_net_target"), (QRDQN, "quantile_net")])

@@ -3,8 +3,9 @@
 import shutil
 import sys
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
+import numpy as np
 import pytest
 import torch
 import yaml
@@ -18,7 +19,7 @@ from wwwserve.agents.training.reporting.tracking import MetricsFile
 from wwwserve.agents.training.run import train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 SMALL = "env=tiny agents=exported agents.policy=mine agents.steps=144 quote_search.pairs=2 eval_seeds=2 curve_seeds=2 tracking=none"
 """Four generations."""
@@ -75,10 +76,10 @@ def kill_in_search(*overrides):
 def test_an_export_gets_what_a_node_needs_and_keeps_its_network(source, monkeypatch):
     monkeypatch.setattr(RunConfig, "baselines", ["pricing_autoscaler", "tuned_pricing_rule"])
     monkeypatch.setattr("wwwserve.agents.policies.input_ranges._MIN_VARIATION_SAMPLES", 1)
-    monkeypatch.setattr(quote_stage, "welfare_by_episode", lambda _, policy, *__: torch.tensor(float(any(policy.quote.weights))))
+    monkeypatch.setattr(quote_stage, "score", lambda _, policy, *__: Mock(welfare=np.float64(any(policy.quote.weights))))
     wwwserve.export(Recurrent(), source)
     before = contents(source)
-    policy = run("env.horizon_s=400", "env.arrivals_until_s=400", "agents.steps=480", "output=out").policy
+    policy = run("env.horizon_s=400", "env.max_idle_s=400", "agents.steps=480", "output=out").policy
     card = read_card(policy)
     assert contents(source) == before
     assert (policy / "policy.onnx").read_bytes() == before[source / "policy.onnx"]

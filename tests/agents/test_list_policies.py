@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from wwwserve.agents.policies import list_policies
-from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, POLICY_FILE, ROOT, PolicyError
+from wwwserve.agents.evaluation import list_policies
+from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, SHIPPED, PolicyError
 from wwwserve.envs.config_files import scenario, terms
 
-SHIPPED = ROOT / FOLDER
+
+def shipped_entries():
+    return [entry for folder in SHIPPED for entry in list_policies.entries(folder)]
 
 
 @pytest.fixture
@@ -35,25 +37,19 @@ def rewrite(folder: Path, change: Callable[[dict], None]) -> None:
     (folder / CARD_FILE).write_text(yaml.safe_dump(card))
 
 
-def test_the_list_has_the_current_policies_then_the_users_own_and_only_names_the_older_ones(
-    boasting: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_list_has_the_recommended_policies_and_then_the_users_own(boasting: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert list_policies.main(["list"]) == 0
-    table, _, rest = capsys.readouterr().out.partition("docs/policies.md")
-    rows = [line.split()[1] for line in table.splitlines() if line.startswith("│")]
-    shipped = {entry.name for entry in list_policies.entries(SHIPPED)}
-    assert rows == [*(name for name in list_policies.PURPOSES if name in shipped), boasting.name]
-    older = shipped - set(rows)
-    assert set(rest.splitlines()[0].removeprefix("): ").split(", ")) == older
+    rows = [line.split()[1] for line in capsys.readouterr().out.splitlines() if line.startswith("│")]
+    assert rows == ["ppo_node", "ppo_waves", "ppo_fleet_v2", boasting.name]
 
 
 def test_the_full_list_names_every_shipped_policy_with_its_score_and_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert list_policies.main(["list", "--all"]) == 0
     told = capsys.readouterr().out
-    for entry in list_policies.entries(SHIPPED):
+    for entry in shipped_entries():
         assert entry.name in told and entry.score is not None and f"{entry.score.point:.3f}" in told
     words = "".join(told.replace("│", " ").split())
-    for entry in list_policies.entries(SHIPPED):
+    for entry in shipped_entries():
         made_by = str(entry.card["reproduce"]).split()
         assert all(word in words for word in made_by), "also what looks like a tag, such as a pool of policies in brackets"
 
@@ -61,7 +57,7 @@ def test_the_full_list_names_every_shipped_policy_with_its_score_and_command(cap
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "episodes"), [("ppo_general", 16), ("ppo_wwwserve", 8)])
 def test_a_shipped_policy_scores_what_its_card_says(name: str, episodes: int) -> None:
-    (entry,) = [entry for entry in list_policies.entries(SHIPPED) if entry.name == name]
+    (entry,) = [entry for entry in shipped_entries() if entry.name == name]
     assert f"over {episodes} episodes" in list_policies.verify(entry)
 
 

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from stand_ins import linear_onnx
 
+from wwwserve.agents.baselines.rules import RULES
 from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, PartlyFixedPolicy, Policy, RulePolicy, UniformPolicy, load
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
@@ -23,7 +24,6 @@ from wwwserve.agents.policies.registry import (
     STRANGER_NAMES,
     PolicyError,
 )
-from wwwserve.agents.policies.rules import RULES
 from wwwserve.games import TUNED_OPEN_RULES
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, NOOP
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
@@ -263,8 +263,8 @@ def test_a_named_policy_says_what_steers_and_what_dispatches(name: str, controll
 
 @pytest.mark.parametrize(("name", "way"), [("paper", r"set_controller\('paper'\)"), ("central", "dispatch='central'")])
 def test_rules_that_the_market_plays_say_so_where_they_are_asked(name: str, way: str) -> None:
-    with pytest.warns(UserWarning, match=rf"{name}: these rules run inside the market.*{way}"):
-        assert load(name).policy.act(observations(1), ALL_POSSIBLE).tolist() == [list(NOOP)]
+    with pytest.raises(PolicyError, match=rf"{name}: these rules run inside the market.*{way}"):
+        load(name).policy.act(observations(1), ALL_POSSIBLE)
 
 
 def test_local_only_is_idle_and_a_constant_has_its_levels() -> None:
@@ -293,8 +293,8 @@ def test_a_trained_policy_is_found_by_folder_and_by_name(write_folder: WriteFold
         ),
         ("nowhere.rules:Mine", "nowhere.rules:Mine: No module named 'nowhere'; name package.module:name"),
         (
-            "wwwserve.agents.policies.rules:Mine",
-            "module 'wwwserve.agents.policies.rules' has no attribute 'Mine'; name package.module:name",
+            "wwwserve.agents.baselines.rules:Mine",
+            "module 'wwwserve.agents.baselines.rules' has no attribute 'Mine'; name package.module:name",
         ),
         ("pathlib:Path", r"pathlib:Path has no reset; it needs reset\(decision_interval_s\) and act\(observation, mask\)"),
     ],

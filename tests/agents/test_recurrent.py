@@ -19,8 +19,8 @@ from live_bridge.scheduler import replay
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from tests.serve import serve
 from wwwserve import ConfigError, export, load
+from wwwserve.agents.export.export import Origin
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.policies.export import Origin
 from wwwserve.envs.spaces import Levels, observation_box
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_SIZE

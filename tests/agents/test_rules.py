@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from wwwserve.agents.policies import rules
+from wwwserve.agents.baselines import rules
+from wwwserve.agents.baselines.rules import specialist
 from wwwserve.agents.policies.policy import RulePolicy, load
-from wwwserve.agents.policies.rules import specialist
 from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS, MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 

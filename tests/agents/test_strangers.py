@@ -5,11 +5,12 @@ from itertools import product
 import numpy as np
 import pytest
 
+from wwwserve.agents.baselines import hindsight
 from wwwserve.agents.benchmark import entries, reports
 from wwwserve.agents.benchmark.scores import TaskResult
-from wwwserve.agents.evaluation.episodes import lineup_of, make_batch, run_seeds
+from wwwserve.agents.evaluation.episodes import make_batch
 from wwwserve.agents.evaluation.results import merge
-from wwwserve.agents.policies import hindsight
+from wwwserve.agents.evaluation.scoring import lineup_of, score
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import PRICE_LEVELS, mask_width
@@ -85,7 +86,7 @@ def test_hindsight_earns_what_its_search_found_and_is_the_top_of_the_scale():
     small = ["env.providers.0.count=3", "env.min_providers=3", "env.decision_interval_s=120"]
     simulation = entries.Task("?", ["env=waves", "market=open", "env.wave.level=[0.1,0.1]", *small], 2).simulation
     searched = hindsight.search(make_batch(simulation, load("hindsight"), 0, range(2), record=False)).welfare.sum(axis=1)
-    evaluation = merge([run_seeds(simulation, load(name), 2, 0) for name in ("hindsight", "tuned_autoscaler")])
+    evaluation = merge([score(simulation, load(name), 2, 0, record=True).evaluation for name in ("hindsight", "tuned_autoscaler")])
     assert evaluation.played["hindsight"].metrics["welfare"] == pytest.approx(searched)
     assert (searched > evaluation.played["tuned_autoscaler"].metrics["welfare"]).all()
     assert [evaluation.score(name).point for name in evaluation.played] == pytest.approx([1.0, 0.0])

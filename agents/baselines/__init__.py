@@ -1,0 +1,1 @@
+"""Hand-written rules and autoscalers, which trained policies are compared with."""
