@@ -9,26 +9,26 @@ import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, redirect_stderr, suppress
 from dataclasses import asdict, dataclass, replace
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.drift_check import DriftCheck
-from wwwserve.agents.evaluation.episodes import Settings, Simulation, lineup_of, play_lineup
+from wwwserve.agents.evaluation.episodes import Settings, Simulation
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
+from wwwserve.agents.evaluation.scoring import lineup_of, score
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
 from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, UNUSED, fingerprint, named_contents, settings_of, without_unused
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.policies.registry import folder_of, names_path
 from wwwserve.agents.training.config.run_config import RunConfig
-from wwwserve.agents.training.stored.former_defaults import undoing_overrides
-from wwwserve.agents.training.stored.self_play import self_play_overrides
+from wwwserve.agents.training.stored.stored_defaults import unrecorded_defaults
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
-from wwwserve.conf.compose import configure
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.compose import as_overrides, configure
+from wwwserve.errors import warn_once
 from wwwserve.market.market_config import Range
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -42,8 +42,6 @@ PROVIDER_RULES = ("pricing_rule", "always_on", "undercutter", "cartel")
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25
 """Of a task's episodes, the first so many are played for the points of a curve."""
-FORMER_LENGTHS = "env.workloads.reasoning.lengths=reasoning"
-"""Restores the answer lengths that the paper's scenarios had before 0.10.0."""
 UNUSED_IN_0_8 = UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}
 """The digests of 0.9.0 include these two defaults, and those of 0.8.0 do not."""
 
@@ -84,87 +82,17 @@ def former_settings_digest(simulation: Simulation, episodes: int, entrant: objec
     return digest(without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant], UNUSED_IN_0_8), ())
 
 
-def has_paper_lengths(simulation: Simulation) -> bool:
-    workload = simulation.env.workloads.get("reasoning")
-    return workload is not None and workload.lengths == _paper_lengths()
-
-
-@cache
-def _paper_lengths() -> object:
-    return configure(Settings, with_market(["env=paper-1"]), "evaluate").env.workloads["reasoning"].lengths
-
-
-def continued_task(task: Task, folder: Path) -> Task:
-    """Return the task with FORMER_LENGTHS if the entries in `folder` were scored with them, so that new entries are comparable."""
-    entries = [read_entry(path) for path in folder.glob("*.json")]
-    if not entries or not has_paper_lengths(task.simulation):
-        return task
-    former = replace(task, set=[*task.set, FORMER_LENGTHS])
-    market = fingerprint(simulation_inputs(former.simulation), sources=())
-    rule_settings = former_settings_digest(former.simulation, task.episodes, [])  # early entries have no fingerprint
-    if not any(entry.get("market_fingerprint") == market or entry["settings"] == rule_settings for entry in entries):
-        return task
-    warn_of_former_lengths(folder)
-    return former
-
-
-@dataclass(frozen=True)
-class StoredTable:
-    """The entries of a benchmark, with which new training runs must stay comparable."""
-
-    folder: Path
-    tasks: Mapping[str, Task]
-
-    def continued(self, run: RunConfig, overrides: tuple[str, ...], name: str, learner: str) -> tuple[RunConfig, tuple[str, ...]]:
-        """Return the settings and the overrides with which a learner continues in the task of this name."""
-        task, folder = self.tasks[name], self.folder / name
-        stored = list(folder.glob(f"{file_name(learner)}.seed_*.json"))
-        for generation, undoing in enumerate(_undoings(run)):
-            is_former = _was_trained_with([*undoing, *overrides], task, stored) if stored else generation == self._generation
-            if not (undoing and is_former):
-                continue
-            way_out = "for today's defaults, set output=FOLDER"
-            warn_once(f"{folder}: {learner} continues with {' '.join(undoing)}, as the table began; {way_out}")
-            overrides = (*undoing, *overrides)
-            run = configure(RunConfig, overrides)
-            break
-        if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
-            warn_of_former_lengths(folder)
-            overrides = (*overrides, FORMER_LENGTHS)
-            run = configure(RunConfig, overrides)
-        return run, overrides
-
-    @cached_property
-    def _generation(self) -> int | None:
-        """The index into `_undoings` of the defaults that a stored training went without, although its command gives them today."""
-        for name, task in self.tasks.items():
-            for path in sorted((self.folder / name).glob("*.seed_0.json")):
-                with suppress(ConfigError):  # its files may be gone
-                    entry = read_entry(path)
-                    overrides = shlex.split(entry.get("command", ""))[2:]
-                    played = replace(task, episodes=len(entry["welfare"]))
-                    for generation, undoing in enumerate(_undoings(configure(RunConfig, overrides))):
-                        if undoing and _was_trained_with([*undoing, *overrides], played, [path]):
-                            return generation
-        return None
-
-
-def _undoings(run: RunConfig) -> tuple[list[str], ...]:
-    """Return the overrides that give the defaults of 0.16.0, those of 0.11.0, and today's without what 0.12.0 has added."""
-    return self_play_overrides(run), self_play_overrides(run) + undoing_overrides(run), undoing_overrides(run)
-
-
-def _was_trained_with(overrides: Sequence[str], task: Task, paths: Iterable[Path]) -> bool:
-    depends = training_inputs(configure(RunConfig, overrides))
-    digests = {digest(task.simulation, task.episodes, depends) for digest in (settings_digest, former_settings_digest)}
-    return any(read_entry(path)["settings"] in digests for path in paths)
-
-
-def warn_of_former_lengths(folder: Path) -> None:
-    warn_once(
-        f"{folder}: its entries predate the corrected answer lengths of the paper's scenarios, so it continues with "
-        f"{FORMER_LENGTHS}; for the corrected lengths, set output=FOLDER"
-    )
+def overrides_of_entries(run: RunConfig, overrides: tuple[str, ...], task: Task, paths: Iterable[Path]) -> tuple[str, ...]:
+    """Add the defaults with which a learner's stored entries were trained, so that its new seeds are comparable."""
+    stored = {read_entry(path)["settings"] for path in paths}
+    unset = run.defaults.filled if run.defaults else {}
+    for defaults in ({}, *unrecorded_defaults({})) if stored else ():
+        former = (*as_overrides({key: value for key, value in defaults.items() if key in unset}), *overrides)
+        with suppress(ConfigError):  # they may not suit this learner
+            depends = training_inputs(configure(RunConfig, former))
+            if stored & {name(task.simulation, task.episodes, depends) for name in (settings_digest, former_settings_digest)}:
+                return former
+    return overrides
 
 
 def simulation_inputs(simulation: Simulation) -> list[Any]:
@@ -202,12 +130,12 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
     population = load_population([others] if isinstance(others, str) else others) if others else []
     seats, scored = ({0: policy}, 1) if others else ({}, None)
     drift = DriftCheck()
-    played = play_lineup(simulation, population or policy, seats, FIRST_SEED, episodes, on_install=drift.watch)
+    played = score(simulation, population or policy, episodes, FIRST_SEED, own=seats, on_install=drift.watch)
     drift.warn()
-    score, counts = played.score(scored), played.counters
-    plain = {"attainment": score.attainment, "gpu_cost": score.gpu_cost}
+    own, counts = played.first(scored), played.counters
+    plain = {"attainment": own.attainment, "gpu_cost": own.gpu_cost}
     return {
-        "welfare": rounded(played.rewards[:, :scored].sum(axis=1).round(3)),
+        "welfare": rounded(own.welfare.round(3)),
         **{name: rounded(values.round(4)) for name, values in plain.items() if simulation.market.elastic},
         "hosted": int(counts["offers_received"].sum() - counts["offers_declined"].sum()),
         "careless": int(counts["careless_answers"].sum()),
@@ -372,7 +300,7 @@ def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
 
 def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], QuoteFunction]":
     """Learn as `wwwserve train` does; returns the policy after each of some equal parts of the training, and its quotes."""
-    from wwwserve.agents.policies.lineup import copy_actors
+    from wwwserve.agents.export.lineup import copy_actors
     from wwwserve.agents.training.learning import learn
     from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of
     from wwwserve.agents.training.reporting.tracking import NoTracker
@@ -392,6 +320,6 @@ def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], Q
 
 
 def policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":
-    from wwwserve.agents.policies.lineup import playable
+    from wwwserve.agents.export.lineup import playable
 
     return replace(playable(stage.policy, FIRST_SEED, run.training_env.decision_interval_s), quote=run.first_quote())

@@ -211,7 +211,7 @@ def plain_leaderboard(results: Results) -> str:
 
 
 def against_rival(results: Results) -> str:
-    """One row for each policy, as in docs/baselines.md. Intervals cover the episodes only."""
+    """One row for each policy, as in benchmarks/algorithms/README.md. Intervals cover the episodes only."""
     columns: list[tuple[str, dict[str, str]]] = []
     for result in results.values():
         rewards = {name: result.column(name).mean(axis=0) for name in result.entries}

@@ -13,22 +13,20 @@ from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.entries import (
     ALONE,
     PROVIDER_RULES,
     Refusals,
-    StoredTable,
     Task,
     check_folder,
-    continued_task,
     enter_policy,
     enter_training,
     file_name,
     fingerprints,
     is_missing,
     is_stale,
+    overrides_of_entries,
     population_facts,
     read_entry,
     settings_digest,
@@ -42,10 +40,11 @@ from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Learner
+from wwwserve.atomic_io import write_whole
 from wwwserve.conf import ConfigError, suggest
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 from wwwserve.games import OPEN
 from wwwserve.market.market_config import Range
 from wwwserve.plotting import optional_figure
@@ -53,7 +52,7 @@ from wwwserve.plotting import optional_figure
 ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 the greedy scheduler `omniscient`."
 EXAMPLES = {
     "--quick": "a quick smoke test",
-    "benchmark=competing policies=[my_policy]": "score an export like the baselines of docs/baselines.md",
+    "benchmark=competing policies=[my_policy]": "score an export like the baselines of benchmarks/algorithms/README.md",
     "benchmark=open": "the leaderboard of market-v4, in plain units; resumes if interrupted",
     "benchmark=strangers policies=[runs/mine]": "what one provider earns with your policy among held-out populations",
     "benchmark=ceiling policies=[runs/mine]": "its welfare beside a search that knows the demand",
@@ -128,8 +127,7 @@ def main(arguments: Sequence[str]) -> int:
     line.add_argument("--quick", action="store_true", help=f"the same as {' '.join(QUICK)}")
     given = line.parse_intermixed_args(arguments)
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
-    tasks = {name: continued_task(task, settings.folder / name) for name, task in settings.chosen_tasks.items()}
-    settings = replace(settings, benchmark=replace(settings.benchmark, tasks=settings.benchmark.tasks | tasks))
+    tasks = settings.chosen_tasks
     refusals = Refusals()
     for name, task in tasks.items():
         with refusals.collecting():
@@ -209,13 +207,15 @@ def training_jobs(settings: Settings, threads: int, refusals: Refusals | None = 
     learners = benchmark.learners if settings.learners is None else settings.learners
     steps = [f"agents.steps={settings.steps}"] if settings.steps else []
     missing: dict[tuple[int, tuple[str, ...]], dict[Path, tuple[Task, Mapping[str, Any]]]] = defaultdict(dict)
-    table = StoredTable(settings.folder, benchmark.tasks | tasks)
     for (task_name, task), learner in product(tasks.items(), learners):
         overrides = tuple(with_market([*benchmark.learners[learner], *(task.set if task.train is None else task.train), *steps]))
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
-        run, overrides = table.continued(run, overrides, task_name, learner)
+        overrides = overrides_of_entries(
+            run, overrides, task, (settings.folder / task_name).glob(f"{file_name(learner)}.seed_*.json")
+        )
+        run = configure(RunConfig, overrides)
         depends = training_inputs(run)
         made_by = settings_digest(task.simulation, task.episodes, depends)
         inputs = fingerprints(task, run, is_trained=True)

@@ -9,17 +9,18 @@ from typing import Annotated
 
 from rich.table import Table
 
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.drift_check import DriftCheck
-from wwwserve.agents.evaluation.episodes import Simulation, check_size, configure_for_policies, lineup_of, play_lineup, seed_chunks
+from wwwserve.agents.evaluation.episodes import Simulation, check_size, configure_for_policies, seed_chunks
 from wwwserve.agents.evaluation.output_files import check_output_folder
 from wwwserve.agents.evaluation.results import Array, quote_note, rounded, show
+from wwwserve.agents.evaluation.scoring import lineup_of, score
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.agents.progress import progress_bar
+from wwwserve.atomic_io import write_results
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.market.market_config import Range
@@ -75,7 +76,7 @@ def play(settings: Settings) -> dict[tuple[str, str], Array]:
     with progress_bar("crossplay", len(cells) * len(seed_chunks(settings, settings.seeds)) * settings.env.steps) as advance:
         watch = partial(drift.watch, callback=advance)
         for cell, policy in cells.items():
-            played = play_lineup(settings, policy, {}, settings.first_seed, settings.seeds, on_install=watch)
+            played = score(settings, policy, settings.seeds, settings.first_seed, on_install=watch)
             rewards[cell] = played.rewards[:, settings.focal].mean(axis=1)
     drift.warn()
     return rewards

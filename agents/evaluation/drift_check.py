@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.jobs import Job
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
 from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy_warnings import LOGGER
-from wwwserve.conf.validation import warn_once
+from wwwserve.atomic_io import write_whole
+from wwwserve.errors import warn_once
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.evaluation.episodes import OnActions, run_seeds
+from wwwserve.agents.evaluation.episodes import OnActions
 from wwwserve.agents.evaluation.metrics import due, met_objectives
+from wwwserve.agents.evaluation.scoring import score
+from wwwserve.atomic_io import write_whole
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.observation import AT
@@ -88,7 +89,7 @@ def record_tables(simulation: Simulation, policies: "Sequence[LoadedPolicy]", ep
     recorder = TableRecorder(episodes)
     for policy in policies:
         policy.seek(networks=0, decisions=0)
-        run_seeds(simulation, policy, episodes, first_seed, on_batch=recorder.begin)
+        score(simulation, policy, episodes, first_seed, record=True, on_batch=recorder.begin)
     return recorder.tables()
 
 

@@ -1,14 +1,14 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from itertools import cycle
-from typing import TYPE_CHECKING, Annotated, TypeAlias, TypeVar
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Annotated, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS, check_output_file, check_output_folder
@@ -19,11 +19,11 @@ from wwwserve.agents.policies.registry import total_steps
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import as_overrides, configure, resolve_setting, values_of
 from wwwserve.conf.unused import Unused
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.demand.count_bins import DAY_S
 from wwwserve.envs.sim import tables
+from wwwserve.errors import warn_once
 from wwwserve.market.action import head_sizes
 from wwwserve.market.market_config import Range
 
@@ -33,15 +33,14 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 
 Chosen = TypeVar("Chosen", bound=Simulation)
 OnActions = Callable[[np.ndarray], None]
-Others: TypeAlias = "LoadedPolicy | Sequence[LoadedPolicy]"
 OnBatch = Callable[["BatchedMarket", str, int], OnActions | None]
 """Gets a new batch, the name of its policy and the index of its first episode."""
-OnInstall = Callable[["BatchedMarket", "LoadedPolicy"], Callable[[], None] | None]
-"""Gets a batch and the policy that has been installed there. What it returns is called after each step."""
 WEALTH_SAMPLES = 150
 _SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
 _TABLE_ROW_BYTES = 1000
 _LATENCY_BYTES = 80  # of a request under eight policies, with the copies of a report
+_THREADED_REQUESTS = 500
+"""Requests in one step of a batch. With fewer, handing it to threads costs about as much as they save."""
 _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
 """Most that are simulated at once. They do not depend on the machine, because a policy's random draws depend on the chunks."""
 
@@ -61,7 +60,7 @@ class Settings(Simulation):
     def __post_init__(self) -> None:
         super().__post_init__()
         check_output_folder("output", self.output)
-        check_output_file("gif", self.gif, list(ANIMATION_FORMATS), strict=True)
+        check_output_file("gif", self.gif, list(ANIMATION_FORMATS))
         check_tables(self, self.table_episodes, "seeds", self.seeds, len(self.policy_names))
 
     def unused_settings(self) -> Iterator[Unused]:
@@ -96,21 +95,21 @@ def run_episodes(
 
     errors   ConfigError for an episode without a due request, and for actions that the market refuses
     """
-    return _evaluation_of(market, policy, play_episodes(market, policy, on_step), first_seed, None)
+    return evaluation_of(market, policy, play_episodes(market, policy, on_step), first_seed, None)
 
 
 def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
     """Split the seeds of an evaluation into batches of bounded memory."""
-    requests = max(tables.mean_requests(simulation.env, simulation.profiles), 1.0)
+    requests = max(tables.mean_requests(simulation.env.for_evaluation(), simulation.profiles), 1.0)
     size = max(1, min(_CHUNK_PROVIDERS // simulation.env.population, int(_CHUNK_REQUESTS / requests)))
     if simulation.env.horizon_s > DAY_S:
         size = 1
     return [range(first, min(first + size, seeds)) for first in range(0, seeds, size)]
 
 
-def _latency_stride(simulation: Simulation, seeds: int) -> int:
+def latency_stride(simulation: Simulation, seeds: int) -> int:
     """Keep every latency, or every nth in episodes of n days if those of a comparison would not fit in memory."""
-    env, profiles = simulation.env, simulation.profiles
+    env, profiles = simulation.env.for_evaluation(), simulation.profiles
     if env.horizon_s <= DAY_S:
         return 1
     free_bytes = memory.limit_bytes() - tables.network_bytes(env, simulation.market, profiles, record=True)
@@ -123,7 +122,7 @@ def _latency_stride(simulation: Simulation, seeds: int) -> int:
 
 def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> None:
     """Raise ConfigError for an evaluation without demand, or with more results than fit in memory; `key` names the seeds."""
-    env = simulation.env
+    env = simulation.env.for_evaluation()
     requests = tables.mean_requests(env, simulation.profiles)
     if not requests:
         raise ConfigError(
@@ -131,7 +130,7 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
         )
     network = tables.network_bytes(env, simulation.market, simulation.profiles, record=True)
     # latencies and wealth; the report copies those of one policy
-    kept = 8 * (requests / _latency_stride(simulation, seeds) + 2 * WEALTH_SAMPLES * env.population)
+    kept = 8 * (requests / latency_stride(simulation, seeds) + 2 * WEALTH_SAMPLES * env.population)
     each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(seed_chunks(simulation, seeds)[0])
     if chunk * (each + network) > memory.limit_bytes():
         memory.require(key, seeds, each + network)
@@ -143,19 +142,24 @@ def check_tables(simulation: Simulation, episodes: int, key: str, seeds: int, po
     if episodes > seeds:
         raise ValueError(f"table_episodes must be <= {key} = {seeds}, got {episodes}; raise {key}")
     if episodes:
-        env = simulation.env
+        env = simulation.env.for_evaluation()
         rows = tables.mean_requests(env, simulation.profiles) + env.steps * env.population
         memory.require("table_episodes", episodes, policies * rows * _TABLE_ROW_BYTES)
 
 
 def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
-    if simulation.env.limits.target_attainment and policy.overrides:
-        if policy.name == "local_only":
-            warn_once("env.limits.target_attainment: would make local_only trade, so nobody among it has a target")
-        elif any(override.name == "local_only" for override in policy.overrides.values()):
+    if target := simulation.env.limits.target_attainment:
+        seated = {override.name for override in policy.overrides.values()}
+        if policy.name == "local_only" and (others := sorted(seated - {"local_only"})):
+            raise ConfigError(
+                f"env.limits.target_attainment: must be null among local_only, which plays without a target, got {target}; "
+                f"{others[0]} would lose its target too. Set it to null, or choose other peers"
+            )
+        if policy.name != "local_only" and "local_only" in seated:
             warn_once("env.limits.target_attainment: makes local_only trade among other policies; set it to null to stay alone")
-    if (env := simulation.env.for_policy(policy.name)) is not simulation.env:
+    if (env := simulation.env.for_evaluation().for_policy(policy.name)) is not simulation.env:
         simulation = Simulation(env=env, market=simulation.market)
+    step_requests = len(chunk) * tables.mean_requests(env, simulation.profiles) / env.steps
     return simulation.batch(
         networks=len(chunk),
         first_network=chunk.start,
@@ -163,28 +167,8 @@ def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk:
         dispatch=policy.dispatch,
         record=record,
         autoreset=False,
-        threads=available_cpus(),
+        threads=available_cpus() if step_requests >= _THREADED_REQUESTS else 1,
     )
-
-
-def run_seeds(
-    simulation: Simulation,
-    policy: "LoadedPolicy",
-    seeds: int,
-    first_seed: int,
-    on_step: Callable[[], None] | None = None,
-    on_batch: OnBatch | None = None,
-) -> Evaluation:
-    """Do what `run_episodes` does, chunk by chunk."""
-    parts: list[Evaluation] = []
-    stride = _latency_stride(simulation, seeds)
-    for chunk in seed_chunks(simulation, seeds):
-        first = parts[0] if parts else None
-        market = make_batch(simulation, policy, first_seed, chunk, record=True)
-        on_actions = on_batch(market, policy.name, chunk.start) if on_batch else None
-        parts.append(_evaluation_of(market, policy, play_episodes(market, policy, on_step, on_actions), first_seed, first, stride))
-        del market, on_actions  # before the next one takes its memory
-    return replace(parts[0], seeds=seeds, played={policy.name: join_results([part.played[policy.name] for part in parts])})
 
 
 def join_results(parts: Sequence[PolicyResult]) -> PolicyResult:
@@ -199,7 +183,7 @@ def join_results(parts: Sequence[PolicyResult]) -> PolicyResult:
     )
 
 
-def _evaluation_of(
+def evaluation_of(
     market: "BatchedMarket",
     policy: "LoadedPolicy",
     trajectory: "Trajectory",
@@ -207,7 +191,7 @@ def _evaluation_of(
     first: Evaluation | None,
     stride: int = 1,
 ) -> Evaluation:
-    """See run_episodes; later chunks take the thresholds of the `first`, and one latency in `stride` is kept."""
+    """Measure a batch; later chunks take the thresholds of the `first`, and one latency in `stride` is kept."""
     horizon_s = market.scenario.horizon_s
     outcomes = market.outcomes(copy=False) if horizon_s > DAY_S else market.outcomes()  # a user's market may lack the argument
     if not len(outcomes):
@@ -241,8 +225,44 @@ class Trajectory:
     rewards: NDArray[np.float64]  # (networks, providers) summed, without the latency term
     times_s: list[float]
     wealth: list[NDArray[np.float64]]  # (networks, providers) at each time
-    outcomes: NDArray[np.float64] = field(default_factory=lambda: np.zeros(0))  # (networks, providers, 2) attained and missed
-    unshaped_rewards: NDArray[np.float64] = field(default_factory=lambda: np.zeros(0))  # as `rewards`, without a reward function
+    outcomes: NDArray[np.float64]  # (networks, providers, 2) attained and missed
+    unshaped_rewards: NDArray[np.float64]  # as `rewards`, without a reward function
+
+    @classmethod
+    def at_start(cls, market: "BatchedMarket") -> "Trajectory":
+        shape = market.networks, market.providers
+        return cls(np.zeros(shape), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape, 2)), np.zeros(shape))
+
+    def add_step(self, market: "BatchedMarket") -> None:
+        rewards = market.rewards + getattr(market, "latency_penalties", 0.0)
+        self.rewards[:] += rewards
+        self.unshaped_rewards[:] += getattr(market, "unshaped_rewards", rewards)
+        if hasattr(market, "reward_parts"):
+            self.outcomes[:] += market.reward_parts[..., :2]
+
+
+def play_steps(
+    market: "BatchedMarket", policy: "LoadedPolicy", first_levels: Sequence[int] | None = None
+) -> Iterator[NDArray[np.int64]]:
+    """Step a batch through its episodes under its installed policy, and yield the levels of each step after it.
+
+    first_levels   what all providers take in the first step, in place of the policy's choice
+    """
+    shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
+    rows = market.networks * market.providers
+    player = policy.player_in(market)
+    player.reset(market.scenario.decision_interval_s)
+    for step in range(market.steps_per_episode):
+        masks = market.masks.reshape(rows, -1)
+        actions = player.act(market.observations.reshape(rows, -1), masks)
+        if step == 0 and first_levels is not None:
+            actions = within_mask(np.array(first_levels[: shape[-1]]), masks != 0)
+        try:
+            market.step(np.reshape(actions, shape))
+        except ValueError as error:
+            raise ConfigError(f"{policy.name}: {error}") from error
+        supervisor = getattr(market, "supervisor", None)
+        yield np.reshape(supervisor.levels if supervisor else actions, shape)
 
 
 def play_episodes(
@@ -251,129 +271,28 @@ def play_episodes(
     on_step: Callable[[], None] | None = None,
     on_actions: OnActions | None = None,
     *,
-    on_install: OnInstall | None = None,
+    on_install: "Callable[[BatchedMarket], Callable[[], None] | None] | None" = None,
+    first_levels: Sequence[int] | None = None,
 ) -> Trajectory:
-    """Run a policy for all providers of all networks for one episode; `on_step` and `on_actions` follow each step."""
+    """Install a policy and play an episode in each network. `on_step`, or what `on_install` returns, follows each step."""
     uninstalled = policy.uninstalled
     policy.install(market)
     if on_install is not None:
-        on_step = on_install(market, policy) or on_step
-    shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
-    trajectory = Trajectory(
-        np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape[:2], 2)), np.zeros(shape[:2])
-    )
+        on_step = on_install(market) or on_step
+    trajectory = Trajectory.at_start(market)
     every = max(1, market.steps_per_episode // WEALTH_SAMPLES)
-    rows = market.networks * market.providers
-    player = policy.player_in(market)
-    player.reset(market.scenario.decision_interval_s)
-    for step in range(1, market.steps_per_episode + 1):
-        actions = player.act(market.observations.reshape(rows, -1), market.masks.reshape(rows, -1))
-        try:
-            market.step(np.reshape(actions, shape))
-        except ValueError as error:
-            raise ConfigError(f"{policy.name}: {error}") from error
-        rewards = market.rewards + getattr(market, "latency_penalties", 0.0)
-        trajectory.rewards[:] += rewards
-        trajectory.unshaped_rewards[:] += getattr(market, "unshaped_rewards", rewards)
-        if hasattr(market, "reward_parts"):
-            trajectory.outcomes[:] += market.reward_parts[..., :2]
+    for step, levels in enumerate(play_steps(market, policy, first_levels), 1):
+        trajectory.add_step(market)
         if step % every == 0 or step == market.steps_per_episode:
             trajectory.times_s.append(step * market.scenario.decision_interval_s)
             trajectory.wealth.append(np.array(market.accounts()["wealth"]))
         if on_actions is not None:
-            supervisor = getattr(market, "supervisor", None)
-            on_actions(np.reshape(supervisor.levels if supervisor else actions, shape))
+            on_actions(levels)
         if on_step is not None:
             on_step()
     for party in uninstalled:  # a user's next loop is in another market
         vars(party)["lacks_market"] = True
     return trajectory
-
-
-def welfare_by_episode(simulation: Simulation, policy: "LoadedPolicy", seed: int, episodes: int | range) -> NDArray[np.float64]:
-    """Play the episodes of `run_seeds`, without measuring their requests."""
-    return np.asarray(play_lineup(simulation, policy, {}, seed, episodes).rewards.sum(axis=1))
-
-
-@dataclass(frozen=True)
-class Score:
-    """Attainment counts the requests that the rewards count, unlike `slo_attainment` (docs/metrics.md)."""
-
-    attainment: NDArray[np.float64]
-    missed_share: NDArray[np.float64]  # without requests, both shares are 0
-    gpu_cost: NDArray[np.float64]  # over that of always on
-
-
-def score_episodes(market: "BatchedMarket", trajectory: Trajectory, *, providers: int | None = None, pooled: bool = False) -> Score:
-    """Score the first `providers` in each played episode, or in all episodes `pooled`. A market with buyers must record."""
-    return LineupResult(*_columns_of(market, trajectory)).score(providers, pooled=pooled)
-
-
-@dataclass(frozen=True)
-class LineupResult:
-    """Arrays are (episodes, providers). The rewards are those of `Trajectory`."""
-
-    rewards: NDArray[np.float64]
-    unshaped_rewards: NDArray[np.float64]
-    rent: NDArray[np.float64]  # the cost of a GPU that always runs, in units of the reward
-    is_present: NDArray[np.bool_]
-    handed_over: NDArray[np.float64]  # (episodes,) share of the decisions
-    counters: np.ndarray  # records with the fields of `BatchedMarket.counters`
-    usage: NDArray[np.float64]  # a further axis has requests attained and missed, dollars spent, and those of always on
-
-    def score(self, providers: int | None = None, *, pooled: bool = False) -> Score:
-        columns = np.moveaxis(self.usage[:, :providers], 2, 0)
-        attained, missed, dollars, always_on = (column.sum(axis=None if pooled else 1) for column in columns)
-        requests = np.maximum(attained + missed, 1.0)
-        return Score(attained / requests, missed / requests, dollars / np.maximum(always_on, 1e-12))
-
-
-def _columns_of(market: "BatchedMarket", trajectory: Trajectory) -> tuple[np.ndarray, ...]:
-    outcomes, engines, counts = trajectory.outcomes, market.engines(), market.counters()
-    if market.scenario.buyers:  # rewards count only the providers' own users
-        outcomes = _count_outcomes(market.outcomes(), outcomes.shape, market.scenario.horizon_s)
-    usage = np.dstack([outcomes, engines["dollars"], engines["always_on_dollars"]])
-    rent = market.scenario.reward.gpu_cost * engines["always_on_dollars"]
-    is_present = np.arange(market.providers) < market.present()[:, None]
-    handed_over = market.supervisor.shares(market.networks)["handed_over_share"] if market.supervisor else np.zeros(market.networks)
-    counters = np.rec.fromarrays(list(counts.values()), dtype=[(name, np.int64) for name in counts])
-    return trajectory.rewards, trajectory.unshaped_rewards, rent, is_present, handed_over, counters, usage
-
-
-def lineup_of(others: Others, seats: Mapping[int, "LoadedPolicy"], providers: int) -> "LoadedPolicy":
-    """Give some providers the policies of `seats`. The rest play `others`, or several of them in turn."""
-    from wwwserve.agents.policies.policy import mix_policies
-
-    population = others if isinstance(others, Sequence) else [others]
-    rest = (provider for provider in range(providers) if provider not in seats)
-    taken = {provider: other for provider, other in zip(rest, cycle(population)) if other is not population[0]}
-    return mix_policies(population[0], {**taken, **seats}, providers)
-
-
-def play_lineup(
-    simulation: Simulation,
-    others: Others,
-    seats: Mapping[int, "LoadedPolicy"],
-    seed: int,
-    episodes: int | range,
-    *,
-    on_install: OnInstall | None = None,
-) -> LineupResult:
-    """Play the policies that `lineup_of` seats, in the first `episodes` of a seed, or in a range of them as one batch."""
-    policy, parts = lineup_of(others, seats, simulation.env.population), []
-    for chunk in [episodes] if isinstance(episodes, range) else seed_chunks(simulation, episodes):
-        market = make_batch(simulation, policy, seed, chunk, record=simulation.env.buyers is not None)
-        parts.append(_columns_of(market, play_episodes(market, policy, on_install=on_install)))
-    return LineupResult(*map(np.concatenate, zip(*parts, strict=True)))
-
-
-def _count_outcomes(log: np.ndarray, shape: tuple[int, ...], horizon_s: float) -> np.ndarray:
-    """Count the requests that `slo_attainment` judges, (networks, providers, attained and missed)."""
-    rows = metrics.placed(log, horizon_s)
-    rows = rows[metrics.due(rows["arrival_s"], rows["slo_s"], horizon_s)]
-    counts = np.zeros(shape)
-    np.add.at(counts, (rows["network"], rows["origin"], np.where(metrics.met_objectives(rows), 0, 1)), 1.0)
-    return counts
 
 
 def measure_episodes(
@@ -410,6 +329,9 @@ def measure_episodes(
             | economy
             | metrics.measure_engines({name: values[n] for name, values in engines.items()})
         )
+        attained, missed = trajectory.outcomes[n].sum(axis=0)  # rewards count only the providers' own users
+        is_counted = attained + missed > 0 and "profit" not in trade
+        found[-1]["attainment"] = 1.0 - missed / (attained + missed) if is_counted else found[-1]["slo_attainment"]
         if trade:
             rewards = trajectory.rewards[n, : present[n]]
             found[-1] |= metrics.measure_trade({name: values[n] for name, values in trade.items()}, rewards)

@@ -8,13 +8,13 @@ import itertools
 import math
 import sys
 from collections.abc import Callable, Sequence
+from contextvars import copy_context
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episode_tables import TableRecorder, write_tables
 from wwwserve.agents.evaluation.episodes import (
@@ -26,18 +26,21 @@ from wwwserve.agents.evaluation.episodes import (
     make_batch,
     play_episodes,
     run_episodes,
-    run_seeds,
     seed_chunks,
 )
+from wwwserve.agents.evaluation.marl_eval import FILE, Training, marl_eval
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS
-from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, marl_eval, merge, show, to_json
+from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, merge, show, to_json
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.progress import progress_bar
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.scenario import FrontDoor
+from wwwserve.envs.scenario import IS_EVALUATING
+from wwwserve.limits import FrontDoor
 
 if TYPE_CHECKING:  # policies and environments are slow to import, and wait until the settings are checked
     from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike
@@ -74,7 +77,9 @@ def evaluate(
     """
     played, drift = [], DriftCheck()
     for policy in _checked(policies, seeds, first_seed):
-        market = make(networks=seeds, seed=first_seed, dispatch=policy.dispatch)
+        context = copy_context()
+        context.run(IS_EVALUATING.set, True)
+        market = context.run(make, networks=seeds, seed=first_seed, dispatch=policy.dispatch)
         played.append(run_episodes(market, policy, first_seed, on_step=drift.watch(market, policy, on_step)))
     drift.warn()
     return merge(played)
@@ -102,7 +107,12 @@ def evaluate_in(
 
     announce_compilation()
     with progress_bar("evaluate", len(policies) * len(seed_chunks(simulation, seeds)) * simulation.env.steps) as advance:
-        return merge([run_seeds(simulation, policy, seeds, first_seed, advance, on_batch) for policy in policies])
+        return merge(
+            [
+                score(simulation, policy, seeds, first_seed, record=True, on_step=advance, on_batch=on_batch).evaluation
+                for policy in policies
+            ]
+        )
 
 
 def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
@@ -119,9 +129,10 @@ def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
 
 
 def write_json(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
-    paths = [folder / "evaluation.json", folder / "marl_eval.json"]
+    paths = [folder / "evaluation.json", folder / FILE]
     write_results(paths[0], to_json(evaluation, **more))
-    write_results(paths[1], marl_eval(evaluation, "wwwserve"))
+    algorithms = {name: [Training(played.agent_steps or 0, played.metrics)] for name, played in evaluation.played.items()}
+    write_results(paths[1], marl_eval({evaluation.scenario: algorithms}))
     return paths
 
 

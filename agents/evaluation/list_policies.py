@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
 METRIC = "slo_attainment"
 PURPOSES = {name: purpose for game in GAMES for name, purpose in game.policies.items()}
-"""The shipped policies that are current."""
+"""The shipped policies that the manual recommends."""
 LEGACY = tuple(name for game in GAMES for name in game.older_policies)
-"""The other shipped policies, which docs/policies.md describes."""
+"""The other shipped policies, which policies_trained/README.md describes."""
 
 
 class Entry(NamedTuple):
@@ -73,6 +73,7 @@ def verify(entry: Entry) -> str:
     first_seed, seeds = entry.card["seeds"]["evaluation"]
     who = load_trained(entry.folder, sample_seed=first_seed)
     market = _simulation(entry, who.observation_version)
+    market = replace(market, env=market.env.for_evaluation())
     batch = market.batch(networks=seeds, seed=first_seed, record=True, autoreset=False)
     found = estimate(run_episodes(batch, who, first_seed).played[who.name].metrics[METRIC])
     summary = f"{METRIC} {cell(found, '.3f')} over {seeds} episodes, the card says {cell(entry.score, '.3f')}"
@@ -132,8 +133,7 @@ def _list_current(found: Sequence[Entry]) -> int:
             shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, cell(entry.score, ".3f"))
     shown.caption = quote_note(entry.name for entry in found if quote_on(entry.card).kind.has_weights and entry.name not in LEGACY)
     show(shown)
-    print(f"For older markets and published experiments (docs/policies.md): {', '.join(LEGACY)}")
-    print("`wwwserve policies list --all` shows how each policy was trained.")
+    print("`wwwserve policies list --all` adds those that stored data or a study needs, and shows how each was trained.")
     return 0
 
 

@@ -97,6 +97,7 @@ METRICS: dict[str, Metric] = {
     "requests": Metric("requests", "requests due in the window: the denominator of the shares", "neither"),
     "handed_over_share": Metric("share", "decisions that the default provider took; `env.limits.as_trained` only", "neither"),
     "overridden_share": Metric("share", "decisions of the policy that a mask or a limit changed; likewise", "neither"),
+    "attainment": Metric("share", "requests in time, of all that were answered or missed within the episode", "higher"),
 }
 """Metrics of an episode, in the order in which tables show them."""
 RELATIVE = ("price_of_anarchy", "score")

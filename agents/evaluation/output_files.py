@@ -3,8 +3,6 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from wwwserve.conf.validation import warn_once
-
 ANIMATION_FORMATS = {".gif": "GIF", ".png": "PNG", ".apng": "PNG", ".webp": "WEBP"}
 """Pillow's formats by suffix."""
 _FORMAT_SUFFIXES = {
@@ -16,8 +14,8 @@ _FORMAT_SUFFIXES = {
 """Suffixes that promise a format. A name with another suffix, or with none, gets the setting's usual format."""
 
 
-def check_output_file(key: str, name: str | None, suffixes: Sequence[str], *, strict: bool = False) -> None:
-    """Raise ValueError for a name that cannot be written. Warn of a format that `suffixes` lack, or refuse it if `strict`."""
+def check_output_file(key: str, name: str | None, suffixes: Sequence[str]) -> None:
+    """Raise ValueError for a name that cannot be written, or that promises a format that `suffixes` lack."""
     if not name:
         return
     path = Path(name)
@@ -25,10 +23,7 @@ def check_output_file(key: str, name: str | None, suffixes: Sequence[str], *, st
         raise ValueError(f"{key} must name a file, got the folder {name}; write {key}={path / f'episode{suffixes[0]}'}")
     if path.suffix.lower() in _FORMAT_SUFFIXES.difference(suffixes):
         way_out = f"write {key}={path.with_suffix(suffixes[0])}"
-        mismatch = f"{key} is written as {' or '.join(suffixes)}, got {name}; {way_out}"
-        if strict:
-            raise ValueError(mismatch)
-        warn_once(mismatch)
+        raise ValueError(f"{key} is written as {' or '.join(suffixes)}, got {name}; {way_out}")
     _check_no_file(key, name, path.parent)
 
 

@@ -9,9 +9,9 @@ import numpy as np
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episodes import Trajectory, measure_episodes, seed_chunks
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.env import MarketParallelEnv
+from wwwserve.errors import warn_once
 
 _DRIFT_BY_SCENARIO: dict[str, DriftCheck] = defaultdict(DriftCheck)
 """A loop over many episodes warns only once."""
@@ -24,8 +24,7 @@ class Episode:
         self._market, self._batch, self._player = market, market.batch, policy.player_in(market.batch)
         self._player.reset(self._batch.scenario.decision_interval_s)
         self._policy = policy
-        wealth = np.array(self._batch.accounts()["wealth"])
-        self._trajectory = Trajectory(np.zeros(wealth.shape), [0.0], [wealth], unshaped_rewards=np.zeros(wealth.shape))
+        self._trajectory = Trajectory.at_start(self._batch)
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         market, batch = self._market, self._batch
@@ -40,8 +39,7 @@ class Episode:
             yield market.actions_of(levels)
             if market.batch is batch and market.cycles != cycles + 1:
                 raise RuntimeError(f"play: call env.step(actions) once for each actions, got {market.cycles - cycles} calls")
-            self._trajectory.rewards[0] += batch.rewards[0] + batch.latency_penalties[0]
-            self._trajectory.unshaped_rewards[0] += batch.unshaped_rewards[0]
+            self._trajectory.add_step(batch)
             record()
         drift.warn()
 
@@ -76,7 +74,7 @@ def play(policy: PolicyLike, env: Any, *, seed: int = 0, episode: int = 0) -> Ep
     if episode < 0:
         raise ValueError(f"play: episode must be >= 0, got {episode}")
     loaded = load(policy, seed=seed)
-    simulation = Simulation(env=market.own_batch.scenario.for_policy(loaded.name), market=market.own_batch.terms)
+    simulation = Simulation(env=market.own_batch.scenario.for_evaluation().for_policy(loaded.name), market=market.own_batch.terms)
     batch = simulation.batch(
         seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False, compiled=None
     )

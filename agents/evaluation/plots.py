@@ -13,9 +13,9 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.evaluation.statistics import band
+from wwwserve.atomic_io import write_whole
 from wwwserve.plotting import default_style, optional_figure
 
 BLUE, ORANGE, GREEN, RED, PURPLE, SKY = "#0072B2", "#E69F00", "#009E73", "#D55E00", "#CC79A7", "#56B4E9"
@@ -85,9 +85,13 @@ def draw_curves(metrics: Path, path: Path) -> Path | None:
     names.sort(key=lambda name: name != WELFARE_CURVE)
     if not names:
         return None
-    figure = Figure(figsize=(16, 2.6 * math.ceil(len(names) / CURVE_COLUMNS)), dpi=100, layout="constrained")
+    rows = math.ceil(len(names) / CURVE_COLUMNS)
+    height = 2.6 * rows + 0.3
+    figure = Figure(figsize=(16, height), dpi=100)
+    # fixed margins: a computed layout takes longer than the drawing
+    figure.subplots_adjust(left=0.05, right=0.99, bottom=0.6 / height, top=1 - 0.35 / height, wspace=0.24, hspace=0.34)
     for index, name in enumerate(names, 1):
-        axes = figure.add_subplot(math.ceil(len(names) / CURVE_COLUMNS), CURVE_COLUMNS, index)
+        axes = figure.add_subplot(rows, CURVE_COLUMNS, index)
         axes.plot(*zip(*series[name], strict=True), color=BLUE)
         if name == WELFARE_CURVE:
             baselines = [other for other in series if other.startswith("curve/") and other != name]
@@ -95,9 +99,10 @@ def draw_curves(metrics: Path, path: Path) -> Path | None:
                 axes.axhline(series[other][-1][1], color=colour, linestyle="--", label=other.removeprefix("curve/"))
             axes.legend(frameon=False, fontsize=8)
         axes.xaxis.set_major_formatter(EngFormatter(sep=""))
-        axes.set_title(name, fontsize=10)
+        axes.locator_params(nbins=4)
+        axes.set_title(name, fontsize=10, y=1.0)
         _plain_frame(axes)
-    figure.supxlabel("agent-steps", fontsize=10, color=INK)
+    figure.supxlabel("agent-steps", y=0.08 / height, fontsize=10, color=INK)
     save(figure, path)
     return path
 

@@ -18,23 +18,23 @@ from typing import TYPE_CHECKING, Annotated, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.output_files import check_output_file
 from wwwserve.agents.evaluation.trained_game import trained_overrides
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy_warnings import each_warning_once
-from wwwserve.agents.policies.rules import within_mask
+from wwwserve.atomic_io import write_whole
 from wwwserve.conf import ConfigError, parse_value
 from wwwserve.conf.command_line import parser, read_settings
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.unused import Unused
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.config_files import scenario as load_scenario
 from wwwserve.envs.config_files import terms as load_terms
 from wwwserve.envs.scenario import Group, Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
+from wwwserve.errors import warn_once
 from wwwserve.games import default_game, game_of
 from wwwserve.market.autoscaler.learned import MIN_HISTORY_S
 from wwwserve.market.autoscaler.reserve_state import History
@@ -258,7 +258,7 @@ def _make_networks(setup: EpisodeSetup, dispatch: str, replays: int) -> "Batched
     from wwwserve.market.rng import derive_key
 
     batch = BatchedMarket(
-        setup.scenario,
+        setup.scenario.for_evaluation(),
         setup.terms,
         setup.profiles,
         networks=replays,

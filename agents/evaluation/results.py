@@ -1,12 +1,10 @@
 """Results of an evaluation: every metric of every policy on every seed, with summaries, tables and JSON."""
 
-import json
 import math
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -18,7 +16,7 @@ from rich.text import Text
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.statistics import Estimate
-from wwwserve.agents.policies.registry import HINDSIGHT, has_quote_weights
+from wwwserve.agents.policies.registry import HINDSIGHT
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.registry import Controller, Dispatch
@@ -42,8 +40,6 @@ SHOWN = (
 )
 _BUYER_COLUMNS = {"price": ".3f", "demand_served": ".3f", "consumer_surplus": ",.0f", "profit": ",.0f"}
 
-SWEPT = ("slo_attainment", "latency_s_mean", "welfare")
-"""Metrics of a run in the table of a sweep."""
 WIDTH = 160
 """Width of tables when the output is not a terminal."""
 
@@ -279,14 +275,14 @@ def _ranking_table(evaluation: Evaluation, subject: str | None) -> Table:
         formats = dict(_BUYER_COLUMNS)
         note = "welfare: of the providers"
     elif evaluation.is_elastic:
-        formats = {"slo_attainment": ".3f", "gpu_cost": ".2f", "latency_s_mean": ".1f"}
+        formats = {"attainment": ".3f", "gpu_cost": ".2f", "latency_s_mean": ".1f"}
         note = "gpu_cost: share of always on"
     else:
-        formats = {"slo_attainment": ".3f", "latency_s_mean": ".1f", "delegated_share": ".2f"}
+        formats = {"attainment": ".3f", "latency_s_mean": ".1f", "delegated_share": ".2f"}
         note = "delegated: executed by peers"
     if evaluation.is_shaped:
         formats["unshaped_welfare"] = ",.0f"
-    headers = {"slo_attainment": "attainment", "gpu_cost": "gpu_cost", "latency_s_mean": "latency\n(s)"}
+    headers = {"gpu_cost": "gpu_cost", "latency_s_mean": "latency\n(s)"}
     caption = f"{note}. IQM: interquartile mean. Differences are paired, with 95 % intervals."
     shown = Table(title=f"{evaluation.scenario}: means of {evaluation.seeds} episodes", caption=caption)
     shown.add_column("policy", overflow="fold", max_width=20)
@@ -316,25 +312,6 @@ def _width(column: Sequence[str]) -> int:
     return 3 + max(len(line) for cell in column for line in cell.split("\n"))
 
 
-def sweep_table(folder: Path) -> Table:
-    """Make one table of the runs in the folder of a sweep: what each one's own policy reached."""
-    shown = Table(title=f"{folder}: interquartile means over the seeds of each run's evaluation, and 95 % intervals")
-    shown.add_column("run", overflow="fold")
-    for metric in SWEPT:
-        shown.add_column(f"{metric}\n{METRICS[metric].unit}", justify="right")
-    with_quote = []
-    for run in sorted(folder.iterdir(), key=lambda run: int(run.name.partition("_")[0]) if run.name[:1].isdecimal() else -1):
-        file = run / "evaluation.json"
-        if file.exists():
-            name, policy = next(iter(json.loads(file.read_text(encoding="utf-8"))["policies"].items()))
-            own = policy["summary"]
-            if policy.get("learned_quote") or ("learned_quote" not in policy and has_quote_weights(str(run / name))):
-                with_quote.append(run.name)
-            shown.add_row(run.name, *(_cell(own[metric] and Estimate(*own[metric])).replace("\n", "  ") for metric in SWEPT))
-    shown.caption = quote_note(with_quote)
-    return shown
-
-
 def show(shown: RenderableType) -> None:
     """Print a table."""
     Console(width=None if sys.stdout.isatty() else WIDTH).print(shown)
@@ -357,23 +334,6 @@ def to_json(evaluation: Evaluation, **more: Any) -> dict[str, Any]:
         "policies": {name: _policy_json(evaluation, played) for name, played in evaluation.played.items()},
         **more,
     }
-
-
-def marl_eval(evaluation: Evaluation, environment: str) -> dict[str, Any]:
-    """Give the scores in marl-eval's raw format: environment -> task -> algorithm -> run -> step and absolute metrics.
-
-    A seed stands as a run of one episode, so that its intervals over runs are ours over seeds. A metric without a value on
-    some seed is left out for that policy.
-    """
-    algorithms = {}
-    for name, played in evaluation.played.items():
-        whole = {metric: values for metric, values in played.metrics.items() if np.isfinite(values).all()}
-        runs = {}
-        for seed in range(evaluation.seeds):
-            scores = {metric: [float(values[seed])] for metric, values in whole.items()}
-            runs[f"seed_{seed}"] = {"step_0": {"step_count": played.agent_steps or 0, **scores}, "absolute_metrics": scores}
-        algorithms[name] = runs
-    return {environment: {evaluation.scenario: algorithms}}
 
 
 def comparison(evaluation: Evaluation, played: PolicyResult) -> dict[str, Any]:
@@ -415,7 +375,7 @@ def _gains(evaluation: Evaluation) -> list[str]:
     for name, other in pairs:
         gain, latency = (evaluation.difference(name, other, metric) for metric in ("slo_attainment", "latency_s_mean"))
         assert gain is not None and latency is not None  # both have a value whenever a request is due
-        differences = f"attainment {statistics.cell(gain, '+.3g')}, mean latency {statistics.cell(latency, '+.3g')} s"
+        differences = f"slo_attainment {statistics.cell(gain, '+.3g')}, mean latency {statistics.cell(latency, '+.3g')} s"
         lines.append(f"{name} against {other}, seed by seed: {differences}")
     return lines
 

@@ -12,9 +12,10 @@ from dataclasses import asdict, replace
 import numpy as np
 
 from wwwserve.agents.cpus import available_cpus
+from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.evaluation.record_episode import EpisodeSetup, prepare, read_record_settings, restore_histories
+from wwwserve.agents.evaluation.scoring import Scores
 from wwwserve.agents.policies.policy import LoadedPolicy, load
-from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.market.action import middle_price
@@ -23,7 +24,7 @@ from wwwserve.market.power import WARM_UP_ACTION
 
 def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> BatchedMarket:
     batch = BatchedMarket(
-        replace(setup.scenario, buyers=None).for_policy(policy.name),  # nodes have no paying users
+        replace(setup.scenario.for_evaluation(), buyers=None).for_policy(policy.name),  # nodes have no paying users
         setup.terms,
         setup.profiles,
         networks=episodes,
@@ -38,24 +39,10 @@ def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> Batc
 
 def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict[str, list[float]]:
     """Return welfare, attainment and dollars by episode."""
-    episodes = batch.networks
-    policy.install(batch)
-    player = policy.player_in(batch)
-    player.reset(batch.scenario.decision_interval_s)
-    rows, heads = episodes * batch.providers, len(batch.action_names)
-    welfare, outcomes = np.zeros(episodes), np.zeros((episodes, 2))
-    for step in range(batch.steps_per_episode):
-        masks = batch.masks.reshape(rows, -1)
-        actions = player.act(batch.observations.reshape(rows, -1), masks)
-        if step == 0 and warm_up and batch.terms.elastic:
-            first_action = (*WARM_UP_ACTION, middle_price(len(batch.terms.markups)))
-            actions = within_mask(np.array(first_action[:heads]), masks != 0)
-        batch.step(actions.reshape(episodes, batch.providers, heads))
-        welfare += (batch.rewards + batch.latency_penalties).sum(axis=1)
-        outcomes += batch.reward_parts[..., :2].sum(axis=1)  # attained and missed
-    attainment = outcomes[:, 0] / np.maximum(outcomes.sum(axis=1), 1.0)
-    dollars = batch.engines()["dollars"].sum(axis=1) if batch.terms.elastic else np.zeros(episodes)
-    return {"welfare": welfare.tolist(), "slo_attainment": attainment.tolist(), "dollars": dollars.tolist()}
+    first_levels = (*WARM_UP_ACTION, middle_price(len(batch.terms.markups))) if warm_up and batch.terms.elastic else None
+    scores = Scores.of(batch, play_episodes(batch, policy, first_levels=first_levels))
+    dollars = scores.dollars.sum(axis=1) if batch.terms.elastic else np.zeros(batch.networks)
+    return {"welfare": scores.welfare.tolist(), "slo_attainment": scores.attainment.tolist(), "dollars": dollars.tolist()}
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -9,7 +9,7 @@ A score matrix has shape (seeds, tasks). Statistics work on the last two axes, s
 
 import math
 from collections.abc import Callable, Sequence
-from functools import cache, lru_cache
+from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -46,7 +46,8 @@ def iqm(scores: Array) -> Array:
     """
     flat = scores.reshape(*scores.shape[:-2], -1)
     cut = int(TRIM * flat.shape[-1])
-    return np.asarray(np.sort(flat, axis=-1)[..., cut : flat.shape[-1] - cut].mean(axis=-1))
+    kept = np.sort(flat, axis=-1)[..., cut:-cut] if cut else flat
+    return np.asarray(kept.mean(axis=-1))
 
 
 def mean(scores: Array) -> Array:
@@ -64,13 +65,14 @@ def improvement(x: Array, y: Array) -> Array:
     return np.asarray((0.5 + 0.5 * wins).mean(axis=-1))
 
 
-@cache
-def student_quantile(degrees: int, probability: float = (1.0 + LEVEL) / 2) -> float:
-    """Return a quantile above the median of Student's t distribution. SciPy is only an optional dependency."""
-    # With t = sqrt(degrees) * tan(angle), the angle has a density proportional to cos(angle) ** (degrees - 1).
-    angles = np.linspace(0.0, math.pi / 2, 20_001)
-    mass = np.cumsum(np.cos((angles[:-1] + angles[1:]) / 2) ** (degrees - 1))
-    return math.sqrt(degrees) * math.tan(np.interp(2 * probability - 1, mass / mass[-1], angles[1:]))
+def student_quantile(degrees: float, probability: float = (1.0 + LEVEL) / 2) -> float:
+    from scipy.special import stdtrit  # a node imports this module, and has no SciPy
+
+    return float(stdtrit(degrees, probability))
+
+
+def standard_error(values: Array) -> float:
+    return float(values.std(ddof=1) / math.sqrt(len(values)))
 
 
 def margin_of_error(values: Array, probability: float = (1.0 + LEVEL) / 2) -> float:
@@ -138,6 +140,18 @@ def crossed_difference(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES
     if first.shape[1] != second.shape[1]:
         raise ValueError(f"crossed_difference: x has {first.shape[1]} episodes and y {second.shape[1]}; play both on the same")
     return _cross([first, second], resamples, seed)
+
+
+def mean_over_runs(scores: Array) -> Estimate:
+    """Estimate the mean of (runs, episodes). With several runs, the interval includes the spread between them."""
+    return crossed(scores, mean) if len(scores) > 1 else estimate(scores[0], mean)
+
+
+def difference_over_runs(x: Array, y: Array) -> Estimate:
+    """Estimate the difference of two such means. Episodes are paired, and runs are not."""
+    by_episodes = paired_difference(x.mean(axis=0), y.mean(axis=0), mean)
+    margins = [margin_of_error(runs.mean(axis=1)) for runs in (x, y) if len(runs) > 1]
+    return _around(by_episodes.point, (by_episodes.high - by_episodes.low) / 2, *margins)
 
 
 def _cross(matrices: list[Array], resamples: int, seed: int, statistic: Statistic = iqm) -> Estimate:

@@ -10,9 +10,10 @@ from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
 from wwwserve.agents.policies.training_terms import trained_terms
 from wwwserve.conf import ConfigError, flatten, load_checked
 from wwwserve.conf.command_line import overrides_for_terms
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs import config_files
 from wwwserve.envs.scenario import Scenario
+from wwwserve.envs.waivers import missing_waivers
+from wwwserve.errors import warn_once
 from wwwserve.games import Game, game_of
 from wwwserve.market.market_config import MarketConfig
 
@@ -33,6 +34,10 @@ def trained_overrides(policies: Iterable[str], given: Mapping[str, str]) -> dict
     if "env" not in given and (policy := _policy_with_scenario(cards, folders, given)):
         warn_once(f"env: using the scenario of {policy}'s training, {cards[policy]['config']['env']['name']}")
         overrides["env"] = str(folders[policy] / CARD_FILE)
+        if waivers := missing_waivers(cards[policy]["config"]):
+            words = " ".join(f"{key}={str(value).lower()}" for key, value in waivers.items())
+            warn_once(f"env: using {words}, as that training has played its demand")
+            overrides |= waivers
     return overrides
 
 

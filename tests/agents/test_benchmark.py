@@ -5,7 +5,6 @@ import json
 import shlex
 import shutil
 from pathlib import Path
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -18,7 +17,6 @@ from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.statistics import on_scale
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import folder_of
-from wwwserve.agents.training.config.derived_defaults import SHORT_SEARCH
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -54,26 +52,6 @@ def done(tmp_path, monkeypatch):
 
 def benchmark(*words):
     return run.main(["benchmark=mine.yaml", "output=.", *words])
-
-
-@pytest.mark.parametrize("scored_in", ["paper-1", "tiny"])
-def test_entries_with_the_former_lengths_of_the_paper_are_continued(scored_in, done, tmp_path, monkeypatch):
-    def write_facts(_overrides, planned, *_):
-        for path, (_, facts) in planned.items():
-            path.write_text(json.dumps(entries.read_entry(path.with_name("specialist.json")) | facts))
-
-    def run_with(lengths, *args):
-        task = TINY | {"set": [f"env={scored_in}", *(lengths if scored_in != "tiny" else [])], "train": ["env=paper-2", *lengths]}
-        (tmp_path / "mine.yaml").write_text(yaml.safe_dump(MINE | {"tasks": {"own": task}}))
-        return benchmark(*args)
-
-    monkeypatch.setattr(run, "enter_training", write_facts)
-    monkeypatch.setitem(reports.REPORTS, "learners", Mock(size=(1, 1)))
-    assert run_with([entries.FORMER_LENGTHS], "seeds=1") == 0
-    done.clear()
-    assert run_with([], "policies=[local_only]") == 0
-    assert done == ["own: local_only", "own: ppo.seed_1"]
-    assert run_with([entries.FORMER_LENGTHS], "policies=[local_only]") == 0, "the new entries have the former lengths too"
 
 
 def test_a_fine_tuning_of_0_9_0_keeps_its_entry_unless_it_now_keeps_limits(done, tmp_path):
@@ -208,7 +186,7 @@ def test_released_entries_on_recorded_demand_stay_valid(done, settings):
 
 def test_a_training_in_other_drawn_markets_is_not_reused(done):
     def jobs(weight):
-        learners = {"ppo": ["preset=provider_v3", f"drawn_markets.gpu_weight={weight}"]}
+        learners = {"ppo": ["preset=provider_v4", f"drawn_markets.gpu_weight={weight}"]}
         tasks = {"open": TINY | {"set": ["market=open"]}}
         Path("mine.yaml").write_text(yaml.safe_dump(MINE | {"learners": learners, "tasks": tasks}))
         return list(run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=.", "seeds=1"], "benchmark"), 1))
@@ -279,17 +257,16 @@ def test_a_policy_keeps_one_row_when_a_namesake_comes_and_goes(done, tmp_path):
         assert (tmp_path / "mine/table.md").read_text().count("own`") == rows
 
 
-@pytest.mark.parametrize(("command", "share"), [("", 0), ("quote_search.share=0", SHORT_SEARCH)])
-def test_a_new_learner_takes_the_defaults_of_the_stored_ones(done, tmp_path, command, share):
+def test_a_new_seed_takes_the_defaults_of_its_learners_entries(done, tmp_path):
     def planned(learners):
         tasks = {"tiny": TINY | {"set": ["env=tiny", "market=open"]}}
         (tmp_path / "mine.yaml").write_text(yaml.safe_dump(MINE | {"tasks": tasks, "learners": learners}))
         return next(run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=."], "benchmark"), 1)).work.args
 
-    [(path, (_, facts))] = planned({"ppo": ["quote_search.share=0"]})[1].items()
+    [(path, (_, facts))] = planned({"ppo": ["quote_search.share=1"]})[1].items()
     path.parent.mkdir(parents=True)
-    path.write_text(json.dumps(facts | {"welfare": [0] * 3, "command": f"wwwserve train env=tiny market=open {command}"}))
-    assert configure(RunConfig, planned({"masked": ["agents=maskable_ppo"]})[0]).quote_search.share == share
+    path.write_text(json.dumps(facts | {"welfare": [0] * 3}))
+    assert configure(RunConfig, planned({"ppo": []})[0]).quote_search.share == 1
 
 
 def test_the_competing_benchmark_plays_the_episodes_of_the_published_baselines(done, capsys):

@@ -7,11 +7,11 @@ import pytest
 
 import wwwserve
 from wwwserve import cli
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.benchmark.entries import Task, enter_policy
 from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.drift_check import warning_once
 from wwwserve.agents.jobs import Job
-from wwwserve.agents.policies.rules import within_mask
 
 POLICY, OF_OTHER_MARKET = "ppo_provider_v4", "ppo_general"
 TRAINING = "agents.networks=2", "agents.decision_interval_s=1"
@@ -78,8 +78,9 @@ def test_a_league_warns_once_of_an_opponent(load, warnings, capsys):
 
 
 def test_drawn_markets_warn_once_of_an_opponent(capsys):
-    drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0", f"env_opponents=[{POLICY}]"))
-    run = wwwserve.configure(wwwserve.RunConfig, ["preset=provider_v3", *market(2.0), *TRAINING, *drawn])
+    drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0"))
+    league = f"agents.league={{networks:1,pool:[{POLICY}]}}"
+    run = wwwserve.configure(wwwserve.RunConfig, ["preset=node", *market(2.0), *TRAINING, *drawn, league])
     batch = run.training_batch(0, 1)
     for _ in range(2 * run.env.steps):
         step(batch)

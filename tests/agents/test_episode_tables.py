@@ -5,7 +5,8 @@ import pytest
 
 from wwwserve import ConfigError, LoadedPolicy, load
 from wwwserve.agents.evaluation.episode_tables import TableRecorder, record_tables, write_tables
-from wwwserve.agents.evaluation.episodes import Settings, configure_for_policies, run_seeds
+from wwwserve.agents.evaluation.episodes import Settings, configure_for_policies
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import UniformPolicy
 
 
@@ -13,7 +14,7 @@ from wwwserve.agents.policies.policy import UniformPolicy
 def test_the_tables_add_up_to_the_evaluation(tmp_path):
     settings = configure_for_policies(Settings, ["env=buyers", "env.providers.0.count=2"], "evaluate")
     policy = load("random")
-    totals = run_seeds(settings, policy, 3, 7).played["random"].providers
+    totals = score(settings, policy, 3, 7, record=True).evaluation.played["random"].providers
     write_tables(record_tables(settings, [policy], 2, 7), tmp_path)
     steps, requests = (np.genfromtxt(tmp_path / name, None, delimiter=",", names=True) for name in ("steps.csv", "requests.csv"))
     assert len(steps) == 2 * 2 * settings.env.steps
@@ -36,7 +37,7 @@ class UnseededPrices:
 def test_tables_are_of_the_scored_episodes_even_if_a_policy_cannot_repeat_them():
     settings = configure_for_policies(Settings, ["env=tiny", "market=open", "env.reward.team_share=0.5"], "evaluate")
     recorder, policy = TableRecorder(1), LoadedPolicy("own", "policy", "market", UnseededPrices())
-    metrics = run_seeds(settings, policy, 2, 7, on_batch=recorder.begin).played["own"].metrics
+    metrics = score(settings, policy, 2, 7, record=True, on_batch=recorder.begin).evaluation.played["own"].metrics
     steps, requests = recorder.tables().values()
     assert steps["welfare"].sum() == pytest.approx(metrics["welfare"][0])
     assert requests["attained"][requests["due"] == 1].mean() == metrics["slo_attainment"][0]

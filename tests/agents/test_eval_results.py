@@ -11,10 +11,10 @@ import yaml
 from rich.console import Console
 from stand_ins import SmallMarket
 
-from wwwserve.agents.evaluation.evaluate import evaluate
+from wwwserve.agents.evaluation.evaluate import evaluate, write_json
 from wwwserve.agents.evaluation.metrics import AS_TRAINED_METRICS, BUYER_METRICS, METRICS, PROTOCOL_VERSION, RELATIVE
-from wwwserve.agents.evaluation.results import SHOWN, Evaluation, ResultsTable, marl_eval, to_json
-from wwwserve.agents.policies.export import add_scores
+from wwwserve.agents.evaluation.results import SHOWN, Evaluation, ResultsTable, to_json
+from wwwserve.agents.export.export import add_scores
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import CARD_FILE
 
@@ -61,17 +61,14 @@ def test_the_curve_of_the_json_meets_the_attainment_at_the_slo(evaluation: Evalu
         assert policy["curve"][at_slo][0] == pytest.approx(policy["summary"]["slo_attainment"][0], abs=1e-5)
 
 
-def test_marl_eval_gets_a_run_for_every_seed_with_the_same_metrics(evaluation: Evaluation) -> None:
-    found = json.loads(json.dumps(marl_eval(evaluation, "wwwserve"), allow_nan=False))
+def test_marl_eval_gets_one_run_of_each_policy_with_the_metrics_that_all_have(evaluation: Evaluation, tmp_path) -> None:
+    found = json.loads(write_json(evaluation, tmp_path)[1].read_text())
     assert list(found) == ["wwwserve"] and list(found["wwwserve"]) == ["small"]
     for name, runs in found["wwwserve"]["small"].items():
-        assert list(runs) == [f"seed_{seed}" for seed in range(5)]
-        for seed, run in enumerate(runs.values()):
-            assert set(run) == {"step_0", "absolute_metrics"}
-            assert run["step_0"].pop("step_count") == 0
-            assert run["step_0"] == run["absolute_metrics"]
-            assert run["step_0"]["slo_attainment"] == [evaluation.played[name].metrics["slo_attainment"][seed]]
-    assert "offers_declined_share" not in found["wwwserve"]["small"]["local_only"]["seed_0"]["absolute_metrics"]
+        [run] = runs.values()
+        assert run["step_0"] == {"step_count": 0} | run["absolute_metrics"]
+        assert run["step_0"]["slo_attainment"] == evaluation.played[name].metrics["slo_attainment"].tolist()
+        assert "offers_declined_share" not in run["step_0"]
 
 
 def test_the_table_fits_eighty_columns_and_breaks_no_name_or_number(evaluation: Evaluation) -> None:

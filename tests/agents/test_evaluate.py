@@ -166,7 +166,8 @@ def test_the_command_line_plays_a_scenario_and_writes_its_results(tmp_path: Path
     assert main(words) == 0
     said = capsys.readouterr().out
     assert (
-        "constant:3-2-2 against local_only, seed by seed: attainment" in said and f"wrote {tmp_path / 'x' / 'report.png'}" in said
+        "constant:3-2-2 against local_only, seed by seed: slo_attainment" in said
+        and f"wrote {tmp_path / 'x' / 'report.png'}" in said
     )
     found = json.loads((tmp_path / "x" / "evaluation.json").read_text())
     assert found["scenario"] == found["config"]["env"]["name"] == "tiny"
@@ -185,7 +186,9 @@ def test_interpolated_policies_select_their_market(monkeypatch: pytest.MonkeyPat
 @pytest.mark.e2e
 def test_policies_of_the_same_name_are_told_apart_by_their_folders(tmp_path: Path) -> None:
     names = ["first/ppo", "second/ppo"]
-    folders = [str(shutil.copytree(Path(__file__).parents[2] / "policies_trained/ppo_provider", tmp_path / name)) for name in names]
+    folders = [
+        str(shutil.copytree(Path(__file__).parents[2] / "policies_trained/other/ppo_provider", tmp_path / name)) for name in names
+    ]
     assert main(["env=tiny", f"policies=[{','.join(folders)}]", "seeds=2", f"output={tmp_path}"]) == 0
     assert list(json.loads((tmp_path / "evaluation.json").read_text())["policies"]) == names
 

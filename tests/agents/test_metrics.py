@@ -84,6 +84,7 @@ def test_every_measured_name_is_in_the_dictionary() -> None:
     trade = metrics.measure_trade({"sales": [1, 3], "revenue": [0.5, 0.5]}, np.array([2.0, -1.0]))
     assert trade == {"price": 0.25, "worst_provider_reward": -1.0, "best_provider_reward": 2.0}
     assert names | set(trade) | set(metrics.measure_engines({})) | {
+        "attainment",  # from the rewards
         *metrics.RELATIVE,
         *metrics.BUYER_METRICS,
         *metrics.AS_TRAINED_METRICS,

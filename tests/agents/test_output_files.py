@@ -1,9 +1,7 @@
 """An output file has the format of its name, or the command says otherwise before it plays."""
 
-import json
 from pathlib import Path
 
-import numpy as np
 import pytest
 from PIL import Image
 
@@ -16,6 +14,8 @@ from wwwserve.agents.evaluation.episodes import Settings
     ("words", "error"),
     [
         ("evaluate gif=x.MP4", "got x.MP4; write gif=x.gif"),
+        ("record out=x.csv", "write out=x.json"),
+        ("record observations=y.json", "write observations=y.npz"),
         ("evaluate gif=folder", "gif must name a file"),
         ("evaluate gif=file/x.gif", "file is a file"),
         ("evaluate output=file", "file is a file"),
@@ -39,12 +39,3 @@ def test_an_animation_has_the_format_of_its_name(name, kind, tmp_path, monkeypat
     evaluate.record_gif(settings, load("always_on"), 0, Path(settings.gif))
     with Image.open(settings.gif) as animation:
         assert (animation.format, animation.n_frames) == (kind, 2)
-
-
-def test_a_recording_is_written_under_any_name_with_a_warning(tmp_path, monkeypatch, caplog):
-    monkeypatch.chdir(tmp_path)
-    assert cli.main(["record", "env=tiny", "replays=1", "policies=[always_on]", "out=x.csv", "observations=y.json"]) == 0
-    assert "write out=x.json" in caplog.text and "write observations=y.npz" in caplog.text
-    assert "demand" in json.loads(Path("x.csv").read_text())
-    with np.load("y.json") as arrays:
-        assert "observations" in arrays

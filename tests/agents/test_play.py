@@ -9,10 +9,11 @@ import pytest
 
 import wwwserve
 from wwwserve.agents.evaluation import episodes
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS, trained
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.gym import MarketVectorEnv
 from wwwserve.envs.mixture import Mixture
+from wwwserve.errors import warn_once
 
 SEED = 4_000_000
 SHORT = ["env.horizon_s=300", "env.arrivals_until_s=300", "env.providers.0.demand.schedule=[[300,1,2]]"]
@@ -21,7 +22,7 @@ SCENARIO = wwwserve.configure(episodes.Settings, SHORT, "evaluate").env
 
 def evaluated(policy: wwwserve.LoadedPolicy, env: Any, episode: int) -> dict[str, float]:
     simulation = wwwserve.Simulation(env=env.batch.scenario, market=env.batch.terms)
-    played = episodes.run_seeds(simulation, policy, episode + 1, SEED).played[policy.name]
+    played = score(simulation, policy, episode + 1, SEED, record=True).evaluation.played[policy.name]
     return {name: values[episode] for name, values in played.metrics.items()}
 
 
@@ -190,7 +191,9 @@ def test_a_card_of_a_users_own_is_ignored(card) -> None:
     policy = type("WithCard", (Plain,), {"card": card})()
     gymnasium.make("wwwserve/provider-v4", scenario="tiny", others=policy).reset(seed=0)
     served = wwwserve.configure(episodes.Settings, ["env=tiny", "market=open", "env.limits.as_trained=true"], "evaluate")
-    with_card, without = (episodes.run_seeds(served, wwwserve.load(one), 2, SEED).played["mine"] for one in (policy, Plain()))
+    with_card, without = (
+        score(served, wwwserve.load(one), 2, SEED, record=True).evaluation.played["mine"] for one in (policy, Plain())
+    )
     assert np.array_equal(with_card.metrics["welfare"], without.metrics["welfare"])
 
 

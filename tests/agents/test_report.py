@@ -11,13 +11,12 @@ from matplotlib.figure import Figure
 from stand_ins import SmallMarket
 
 from wwwserve import RunConfig, configure, train
-from wwwserve.agents.evaluation.episodes import run_seeds, welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import evaluate
 from wwwserve.agents.evaluation.report.behaviour import BehaviourRecorder
 from wwwserve.agents.evaluation.report.labels import label_points
-from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
-from wwwserve.agents.evaluation.results import ResultsTable, show
-from wwwserve.agents.evaluation.served import Deployment, play_served
+from wwwserve.agents.evaluation.report.summary import Comparison, comparison_table, describe_learning, describe_result
+from wwwserve.agents.evaluation.results import show
+from wwwserve.agents.evaluation.scoring import Seat, score
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import read_card
 from wwwserve.agents.training.reporting import curve
@@ -25,7 +24,7 @@ from wwwserve.envs.config_files import Simulation, scenario, terms
 
 
 def compared(gains=(0, 0, 0, 0), **own):
-    rule = {"welfare": np.array([0.0, 100, 200, 900]), "slo_attainment": np.full(4, 0.9), "gpu_cost": np.ones(4)}
+    rule = {"welfare": np.array([0.0, 100, 200, 900]), "attainment": np.full(4, 0.9), "gpu_cost": np.ones(4)}
     mine = rule | {"welfare": rule["welfare"] + gains} | {name: np.full(4, value) for name, value in own.items()}
     return Comparison({"mine": mine, "rule": rule}, "mine", "rule", "the best baseline")
 
@@ -44,8 +43,8 @@ def test_the_verdict_follows_the_paired_interval(gains, verdict):
 
 
 def test_the_trade_off_suits_the_market():
-    assert compared(gpu_cost=0.5).trade_off == ("gpu_cost", "slo_attainment")
-    assert compared(gpu_cost=np.nan).trade_off == compared().trade_off == ("latency_s_mean", "slo_attainment")
+    assert compared(gpu_cost=0.5).trade_off == ("gpu_cost", "attainment")
+    assert compared(gpu_cost=np.nan).trade_off == compared().trade_off == ("latency_s_mean", "attainment")
     assert compared(demand_served=0.5).trade_off == ("price", "demand_served")
 
 
@@ -58,10 +57,13 @@ def test_the_table_and_the_sentences_subtract_the_mean_of_the_same_baseline(caps
     welfare = {"random": [10, 10, 10, 410], "paper": [0, 0, 0, 80], "local_only": [5] * 4, "central": [999] * 4}
     evaluation = evaluate(SmallMarket, [load(name) for name in welfare], 4, 0)
     for name, values in welfare.items():
-        evaluation.played[name].metrics["welfare"][:] = values
-    show(ResultsTable(evaluation, "random"))
-    assert "random│110│+90[" in capsys.readouterr().out.replace(" ", "")
-    assert "paper: welfare 110 against 20 (+90," in describe_result(Comparison.with_baselines(evaluation, "random"))[0]
+        evaluation.played[name].metrics["unshaped_welfare"][:] = values
+        evaluation.played[name].metrics["welfare"][:] = -np.array(values)  # by a reward function
+    comparison = Comparison.with_baselines(evaluation, "random")
+    show(comparison_table(comparison, None, has_gpu_cost=False))
+    out = capsys.readouterr().out.replace(" ", "")
+    assert "%│110│+90[" in out and "│paper│" in out and "local_only" not in out
+    assert "paper: welfare 110 against 20 (+90," in describe_result(comparison)[0]
 
 
 def test_labels_of_equal_points_do_not_overlap():
@@ -80,7 +82,9 @@ def test_a_fleet_rule_in_the_open_market_gets_a_report_without_a_verdict(tmp_pat
 
 def recorded(policy, market, env="tiny"):
     recorder = BehaviourRecorder(policy)
-    evaluation = run_seeds(Simulation(env=scenario(env), market=terms(market)), policy, 2, 0, on_batch=recorder.begin)
+    evaluation = score(
+        Simulation(env=scenario(env), market=terms(market)), policy, 2, 0, record=True, on_batch=recorder.begin
+    ).evaluation
     return recorder.behaviour, evaluation.played[policy.name].metrics
 
 
@@ -104,37 +108,43 @@ def test_only_heads_with_an_effect_are_shown(policy, market, heads):
 
 
 @pytest.mark.e2e
-def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(tmp_path, capsys, monkeypatch):
+@pytest.mark.parametrize(("seeds", "episodes"), [(2, 4), (8, 64)])
+def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(seeds, episodes, tmp_path, capsys, monkeypatch):
     monkeypatch.setattr(RunConfig, "baselines", ["pricing_autoscaler", "tuned_pricing_rule"])
-    small = "env=tiny tracking=none eval_seeds=2 curve_seeds=2 agents.networks=2 agents.rollout=4 agents.steps=72"
+    small = f"env=tiny tracking=none eval_seeds={seeds} curve_seeds=2 agents.networks=2 agents.rollout=4 agents.steps=72"
     run = configure(RunConfig, [*small.split(), "quote_search.pairs=2", "agents.warm_start=ppo_router", "agents.hidden=[]"])
     policy = train(run, tmp_path).policy
 
     def welfare(name, seed, episodes):
-        return welfare_by_episode(run, load(name, seed=seed), seed, episodes).mean()
+        return score(run, load(name, seed=seed), episodes, seed).welfare.mean()
 
     stored, out = json.loads((tmp_path / "evaluation.json").read_text()), capsys.readouterr().out
-    lead = welfare(policy, run.eval_first_seed, 16) - welfare("pricing_autoscaler", run.eval_first_seed, 16)
-    assert (stored["seeds"], stored["verdict"]["lead"][0]) == (2, pytest.approx(lead, rel=1e-5))
+    lead = welfare(policy, run.eval_first_seed, episodes) - welfare("pricing_autoscaler", run.eval_first_seed, episodes)
+    assert (stored["seeds"], stored["verdict"]["lead"][0]) == (seeds, pytest.approx(lead, rel=1e-5))
     summary = "\n".join(stored["summary"])
-    assert "In 144 agent-steps" in summary and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn 16 " in summary
-    limits = map(stored["rival"].get, ("rule_as_trained", "rule_make_or_buy", "rule_check_prices"))
-    rival = Deployment("rival", "tuned_pricing_rule", "fallback", *limits)
+    assert "In 144 agent-steps" in summary and f"to {welfare(policy, curve.SEED, 2):,.0f}.\nOn {episodes} " in summary
+    limits = {key: stored["rival"][f"rule_{key}"] for key in ("as_trained", "make_or_buy", "check_prices")}
     advice = read_card(policy)["advice"]
-    assert advice["make_or_buy"] is False and "does not clearly lose" in advice["make_or_buy_reason"]
-    by_its_card = Deployment("own", str(policy), advice["reserve"], True)
-    peers = Deployment("peers", "tuned_pricing_rule", advice["reserve"], True, False)
+    assert advice["make_or_buy"] is run.is_short
+    assert all(f"on only {max(seeds // 2, 2)} episodes" in text for text in (advice["reason"], out))
+    as_advised = Seat(str(policy), {"reserve": advice["reserve"], "as_trained": True, "make_or_buy": advice["make_or_buy"]}, "own")
+    peers = as_advised.with_policy("tuned_pricing_rule", "peers")
+    rival = Seat("tuned_pricing_rule", {"reserve": "fallback", **limits})
     everyone, alone, rivals, along = (
-        play_served(run, one, 16, run.eval_first_seed, among=among).rewards
-        for one, among in ((by_its_card, None), (by_its_card, peers), (rival, None), (peers, None))
+        score(run, among or one, episodes, run.eval_first_seed, own=among and {0: one}).rewards
+        for one, among in ((as_advised, None), (as_advised, peers), (rival, None), (peers, None))
     )
-    unlimited = welfare(policy, run.eval_first_seed, 16) - welfare("tuned_pricing_rule", run.eval_first_seed, 16)
+    unlimited = welfare(policy, run.eval_first_seed, episodes) - welfare("tuned_pricing_rule", run.eval_first_seed, episodes)
     leads = [stored["rival"][name][0] for name in ("lead_as_trained", "lead_without_limits", "owner_gain")]
-    assert leads == pytest.approx([(everyone - rivals).sum() / 16, unlimited, (alone - along)[:, 0].mean()], rel=1e-5)
+    assert leads == pytest.approx([(everyone - rivals).sum() / episodes, unlimited, (alone - along)[:, 0].mean()], rel=1e-5)
     *_, scores = csv.DictReader((tmp_path / "metrics.csv").read_text().splitlines())
     logged = [float(scores[f"eval/{name}"]) for name in ("lead", "lead_as_trained", "lead_without_limits", "owner_gain")]
     assert logged == pytest.approx([lead, *leads], rel=1e-5)
-    assert re.search(r"report: .*\n\nAmong providers .* one owner .*\nServed as trained on 16 .*\n\nwatch it", out)
+    own_row, rival_row = (line.replace(" ", "") for line in out.splitlines() if line.startswith("│"))
+    assert f"│{everyone.sum() / episodes:,.0f}│{leads[0]:+,.0f}[" in own_row and f"]│{leads[2]:+,.0f}[" in own_row
+    assert rival_row.startswith("│tuned_pricing_rule│") and f"│{rivals.sum() / episodes:,.0f}│" in rival_row
+    assert re.search(rf"\n\nAmong providers .* one owner .*\nServed as trained on {episodes} .*\n\nwatch it.*\n.*\nexploit it", out)
+    assert "curve/tuned_pricing_rule" in scores
     assert out.count("means of") == 1 and (len(stored["served"]), len(stored["validation"])) == (4, 2)
     own = stored["policies"]["ppo_tiny"]
     assert own["agent_steps"] == 66_883_840 + 144

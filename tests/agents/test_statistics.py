@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
-from scipy.stats import t, ttest_rel
+from scipy.stats import ttest_rel
 
 from wwwserve.agents.evaluation import statistics as stats
 
@@ -156,12 +156,6 @@ def test_a_ratio_of_means_resamples_seeds_in_pairs() -> None:
     found = stats.ratio_of_means(X[:, 0], Y[:, 0], resamples=200, seed=1)
     assert found is not None and found.point == pytest.approx(X[:, 0].sum() / Y[:, 0].sum())
     assert (found.low, found.high) == pytest.approx(bounds(draws))
-
-
-@pytest.mark.parametrize("degrees", [1, 2, 7, 63, 100_000])
-def test_student_quantiles_match_scipy(degrees):
-    for probability in (0.84, 0.975, 0.9875):
-        assert stats.student_quantile(degrees, probability) == pytest.approx(t.ppf(probability, degrees), rel=1e-4)
 
 
 def test_the_mean_of_few_seeds_has_students_interval():

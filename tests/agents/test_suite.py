@@ -67,7 +67,7 @@ def test_a_suite_that_was_stopped_plays_what_is_missing_and_gives_the_same_bytes
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run({"e": ("s", PLAIN)}, settings(tmp_path))
-    lines = [line for line in capsys.readouterr().err.splitlines() if not line.endswith("%")]
+    lines = capsys.readouterr().err.splitlines()
     assert sorted(lines) == [f"done: s/e: {name}" for name in ("bold", "local_only", "paper")]
     path = tmp_path / "out" / "s" / "e.json"
     content = path.read_bytes()

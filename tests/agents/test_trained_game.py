@@ -38,7 +38,7 @@ def copy_of_ppo_waves(folder: Path, changes: dict) -> Path:
 @pytest.fixture
 def seller(tmp_path: Path) -> Path:
     """A policy that was trained under another payment rule, in a shorter scenario."""
-    changes = {"config.market.payment": "flat", "config.env.arrivals_until_s": 600}
+    changes = {"config.market.payment": "flat", "config.env.arrivals_until_s": 2000}
     return copy_of_ppo_waves(tmp_path / "my (1st), seller", changes)
 
 
@@ -86,10 +86,10 @@ def test_a_trained_policy_brings_its_terms_and_scenario_unless_they_are_given(co
         settings = COMMANDS[command]([f"policies=['{seller}',hpa]", *args])
         return settings.market, settings.env.arrivals_until_s
 
-    assert game() == (FLAT, 600)
-    assert game("market=open") == (terms("open"), 600)
+    assert game() == (FLAT, 2000)
+    assert game("market=open") == (terms("open"), 2000)
     assert game("env=waves") == (FLAT, 2400)
-    assert game("market.duel_rate=0.5", "env.arrivals_until_s=60") == (replace(FLAT, duel_rate=0.5), 60)
+    assert game("market.duel_rate=0.5", "env.arrivals_until_s=2100") == (replace(FLAT, duel_rate=0.5), 2100)
 
 
 @pytest.mark.parametrize("command", ["evaluate", "crossplay", "record"])
@@ -97,7 +97,7 @@ def test_cards_that_disagree_are_refused_until_the_user_chooses(command: str, se
     policies = f"policies=['{seller}',ppo_waves]"
     with pytest.raises(ConfigError, match=r"seller was trained with market\.payment=flat, and ppo_waves with asks; set market="):
         COMMANDS[command]([policies])
-    with pytest.raises(ConfigError, match=r"seller was trained with env\.arrivals_until_s=600.*ppo_waves with 2400.*set env="):
+    with pytest.raises(ConfigError, match=r"seller was trained with env\.arrivals_until_s=2000.*ppo_waves with 2400.*set env="):
         COMMANDS[command]([policies, "market.payment=asks"])
     settings = COMMANDS[command]([policies, "market=open"])
     assert (settings.market, settings.env.arrivals_until_s) == (terms("open"), 2400)

@@ -50,7 +50,7 @@ AXIS_LABELS = {
     "gpu_cost": "GPU cost, as a share of running all",
     "latency_s_mean": "mean latency (s)",
     "price": "mean price (credits)",
-    "slo_attainment": "SLO attainment",
+    "attainment": "Attainment",
     "demand_served": "Paying users served",
 }
 HEAD_TITLES = {

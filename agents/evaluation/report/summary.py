@@ -1,20 +1,27 @@
 """Compares the policy of a run with others, and states the result in sentences. All figures are means over episodes."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
+from rich.table import Table
+from rich.text import Text
 
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.metrics import Array
 from wwwserve.agents.evaluation.results import Evaluation, mean_of
-from wwwserve.agents.evaluation.served import Deployment, ServedResult
+from wwwserve.agents.evaluation.scoring import Scores, Seat
+from wwwserve.agents.evaluation.served import served_metrics
 from wwwserve.reserve_model import LEARNED
+
+_GPU_COLUMNS = {"attainment": ("attainment", ".1%"), "gpu_cost": ("GPU cost", ".0%")}
+_BUYER_COLUMNS = {"demand_served": ("users served", ".1%"), "price": ("price", ".3g")}
+"""Heading and format, by metric."""
 
 
 @dataclass(frozen=True)
 class Comparison:
-    metrics: Mapping[str, Mapping[str, Array]]  # policy -> metric -> (episodes,)
+    metrics: Mapping[str, Mapping[str, Array]]  # policy -> metric -> (episodes,); welfare is without a reward function
     subject: str
     reference: str | None
     reference_role: str
@@ -24,15 +31,20 @@ class Comparison:
 
     @classmethod
     def with_baselines(cls, evaluation: Evaluation, subject: str) -> "Comparison":
-        metrics = {name: result.metrics for name, result in evaluation.played.items()}
+        metrics = {name: {**one.metrics, "welfare": one.metrics["unshaped_welfare"]} for name, one in evaluation.played.items()}
+        plain = replace(evaluation, played={name: replace(one, metrics=metrics[name]) for name, one in evaluation.played.items()})
         other = "other " if evaluation.played[subject].agent_steps is None else ""
         kind = "baseline" if evaluation.is_elastic else "decentralised baseline"
-        return cls(metrics, subject, evaluation.best_baseline(subject), f"the best {other}{kind}")
+        return cls(metrics, subject, plain.best_baseline(subject), f"the best {other}{kind}")
 
     @classmethod
-    def as_served(cls, results: Sequence[ServedResult], subject: Deployment, shipped: Deployment) -> "Comparison":
-        metrics = {_name(one.deployment): one.metrics() for one in results}
+    def as_served(cls, results: Mapping[Seat, Scores], subject: Seat, shipped: Seat) -> "Comparison":
+        metrics = {_name(seat): served_metrics(scores) for seat, scores in results.items()}
         return cls(metrics, _name(subject), _name(shipped), "the default provider", is_served=True)
+
+    @property
+    def title(self) -> str:
+        return self.condition or ("As served" if self.is_served else "")
 
     @property
     def episodes(self) -> int:
@@ -48,7 +60,7 @@ class Comparison:
         if np.isfinite(self.mean(self.subject, "demand_served")):
             return "price", "demand_served"
         costs = [self.mean(name, "gpu_cost") for name in self.metrics]
-        return "gpu_cost" if self.is_served or np.ptp(costs) > 1e-6 else "latency_s_mean", "slo_attainment"
+        return "gpu_cost" if self.is_served or np.ptp(costs) > 1e-6 else "latency_s_mean", "attainment"
 
     def mean(self, policy: str, metric: str) -> float:
         return mean_of(self.metrics[policy], metric)
@@ -57,8 +69,31 @@ class Comparison:
         return statistics.paired_difference(self.metrics[policy][self.metric], self.metrics[other][self.metric], statistics.mean)
 
 
-def _name(deployment: Deployment) -> str:
-    return deployment.label if deployment.reserve == LEARNED else f"{deployment.label} (reserve={deployment.reserve})"
+def _name(seat: Seat) -> str:
+    reserve = seat.limit("reserve")
+    return seat.label if reserve == LEARNED else f"{seat.label} (reserve={reserve})"
+
+
+def comparison_table(comparison: Comparison, owner: Comparison | None, *, has_gpu_cost: bool) -> Table:
+    """Show the subject and the reference. `owner` compares one provider's own reward, on the same episodes."""
+    subject, reference = comparison.subject, comparison.reference
+    columns = dict(_BUYER_COLUMNS if "demand_served" in comparison.trade_off else _GPU_COLUMNS, welfare=("welfare", ",.0f"))
+    if not has_gpu_cost:
+        columns.pop("gpu_cost", None)
+    gains = {"lead": comparison.lead} if reference else {}
+    if owner:
+        gains["owner's gain"] = owner.lead
+    title = f"{f'{comparison.title}: means' if comparison.title else 'Means'} of {comparison.episodes} episodes"
+    table = Table(title=title, caption="In brackets: paired 95% intervals" if gains else None)
+    table.add_column("policy", overflow="fold")
+    for heading in (*(heading for heading, _ in columns.values()), *gains):
+        table.add_column(heading, justify="right")
+    for name in filter(None, (subject, reference)):
+        means = [(comparison.mean(name, metric), form) for metric, (_, form) in columns.items()]
+        cells = ["-" if np.isnan(mean) else format(mean, form) for mean, form in means]
+        cells += [statistics.cell(gain if name == subject else None, "+,.0f") for gain in gains.values()]
+        table.add_row(*map(Text, (name, *cells)))
+    return table
 
 
 def describe_learning(curve: Sequence[tuple[float, float]]) -> list[str]:
@@ -71,7 +106,7 @@ def describe_learning(curve: Sequence[tuple[float, float]]) -> list[str]:
 
 
 def describe_verdict(verdict: Comparison, table: Comparison) -> list[str]:
-    """State the result of many episodes against one rule, and what the table's fewer episodes add."""
+    """State the result of many episodes against one rule, and what the fewer episodes of all baselines add."""
     subject, rule, best = verdict.subject, str(verdict.reference), table.reference
     service = f"it {_service(table, subject)}; {rule} {_service(table, rule, is_brief=True)}"
     sentences = [describe_lead(verdict), f"On the first {table.episodes}, {service}."]
@@ -92,7 +127,7 @@ def describe_result(comparison: Comparison) -> list[str]:
 def describe_lead(comparison: Comparison) -> str:
     """A policy is ahead or behind only if the interval of the paired difference excludes 0."""
     subject, reference = comparison.subject, comparison.reference
-    condition = comparison.condition or ("As served" if comparison.is_served else "")
+    condition = comparison.title
     opening = f"{f'{condition} on' if condition else 'On'} {comparison.episodes} evaluation episodes, {subject}"
     welfare = comparison.mean(subject, "welfare")
     if reference is None or comparison.episodes < 2:

@@ -1,0 +1,142 @@
+"""Compares the variants of a sweep over their training seeds."""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from rich.table import Table
+from rich.text import Text
+
+from wwwserve.agents.evaluation import marl_eval
+from wwwserve.agents.evaluation.results import Array, quote_note, show
+from wwwserve.agents.evaluation.statistics import cell, difference_over_runs, mean_over_runs
+from wwwserve.agents.evaluation.variants import variants_of
+from wwwserve.agents.policies.registry import has_quote_weights
+from wwwserve.atomic_io import write_results
+
+_WEIGHTS = ("slo_met", "slo_missed", "credit", "token_cost", "gpu_cost", "gpu_cost_spread")
+"""Of `env.reward`: those that define the plain welfare."""
+_MEANS = {"attainment": ("attainment", ".1%"), "gpu_cost": ("GPU cost", ".0%"), "latency_s_mean": ("latency (s)", ".1f")}
+"""Heading and format of the metrics that stand beside the welfare, where all runs have them."""
+
+
+@dataclass(frozen=True)
+class _Run:
+    """A finished run, as its evaluation.json has it."""
+
+    folder: Path
+    stored: Mapping[str, Any]
+
+    @property
+    def subject(self) -> str:
+        return str(next(iter(self.stored["policies"])))
+
+    @property
+    def own(self) -> Mapping[str, Any]:
+        own: Mapping[str, Any] = self.stored["policies"][self.subject]
+        return own
+
+    @property
+    def metrics(self) -> dict[str, Any]:
+        """By episode. Its welfare is the plain one, since the runs may have different reward functions."""
+        metrics = dict(self.own["per_seed"])
+        return metrics | {"welfare": metrics.get("unshaped_welfare", metrics["welfare"])}
+
+    @property
+    def served(self) -> dict[str, Any]:
+        """By episode, served as trained; empty for a run that has not met a rival in that way."""
+        return dict(self.stored.get("rival", {}).get("per_seed", {}))
+
+    @property
+    def reward(self) -> tuple[object, ...]:
+        """What its welfare measures. A fleet has a reward of its own."""
+        env = self.stored["config"]["env"]
+        return *map(env["reward"].get, _WEIGHTS), bool(env.get("front_door")) or self.own["dispatch"] == "front_door"
+
+    @property
+    def has_learned_quote(self) -> bool:
+        return bool(
+            self.own["learned_quote"] if "learned_quote" in self.own else has_quote_weights(str(self.folder / self.subject))
+        )
+
+
+Variants = Mapping[str, Sequence[_Run]]
+
+
+def report_sweep(folder: Path) -> None:
+    """Print a row for each variant among the finished runs, and write their marl_eval.json."""
+    variants = read_variants(folder)
+    if not variants:
+        return
+    tasks: dict[str, dict[str, list[marl_eval.Training]]] = {}
+    for label, runs in variants.items():
+        words = [word for word in label.split() if not word.startswith("env=")]  # the scenario is the task
+        algorithm = " ".join(words) or runs[0].stored["config"]["agents"]["name"]
+        trainings = [marl_eval.Training(run.own["agent_steps"] or 0, run.metrics) for run in runs]
+        tasks.setdefault(runs[0].stored["scenario"], {}).setdefault(algorithm, []).extend(trainings)
+    write_results(folder / marl_eval.FILE, marl_eval.marl_eval(tasks))
+    counts = {len(runs) for runs in variants.values()}
+    print(f"wrote {folder / marl_eval.FILE}" + (f", with the first {min(counts)} runs of each variant" if len(counts) > 1 else ""))
+    show(sweep_table(variants))
+
+
+def read_variants(folder: Path) -> Variants:
+    files = sorted(folder.glob("*/evaluation.json"), key=lambda file: _position(file.parent))
+    runs = [_Run(file.parent, json.loads(file.read_bytes())) for file in files]
+    variants = variants_of([run.stored["config"] for run in runs])
+    return {label or runs[indices[0]].subject: [runs[index] for index in indices] for label, indices in variants.items()}
+
+
+def _position(run: Path) -> int:
+    number = run.name.partition("_")[0]
+    return int(number) if number.isdecimal() else -1
+
+
+def sweep_table(variants: Variants) -> Table:
+    """The condition is that with which each run has ended, if all have the same."""
+    everyone = [run for runs in variants.values() for run in runs]
+    is_served = all(run.served for run in everyone)
+    metrics = {run.folder: run.served if is_served else run.metrics for run in everyone}
+    episodes = min(len(one["welfare"]) for one in metrics.values())
+    means = [name for name in _MEANS if all(None not in one.get(name, [None]) for one in metrics.values())][:2]
+
+    def values(runs: Sequence[_Run], metric: str) -> Array:
+        return np.array([metrics[run.folder][metric][:episodes] for run in runs])
+
+    condition = "served as trained" if is_served else "under the scenario's limits"
+    table = Table(title=f"Means of {episodes} evaluation episodes, {condition}")
+    table.add_column("variant", overflow="fold")
+    headings = "runs", *(_MEANS[name][0] for name in means), "welfare", "minus the first", "welfare by run"
+    for heading in *headings, *(["owner's gain"] if is_served else []):
+        table.add_column(heading, justify="right")
+    first, *_ = variants.values()
+    for label, runs in variants.items():
+        welfare = values(runs, "welfare")
+        difference = cell(difference_over_runs(welfare, values(first, "welfare")), "+z,.0f")
+        cells = (
+            *(label, str(len(runs)), *(format(values(runs, name).mean(), _MEANS[name][1]) for name in means)),
+            cell(mean_over_runs(welfare), "z,.0f"),
+            "" if runs is first else difference if runs[0].reward == first[0].reward else "not comparable",
+            " / ".join(f"{mean:z,.0f}" for mean in welfare.mean(axis=1)),
+            *([cell(mean_over_runs(values(runs, "owner_gain")), "+z,.0f")] if is_served else []),
+        )
+        table.add_row(*map(Text, cells))
+    table.caption = Text(" ".join(filter(None, _notes(variants))))
+    return table
+
+
+def _notes(variants: Variants) -> list[str]:
+    everyone = [run for runs in variants.values() for run in runs]
+    notes = ["Brackets are 95% intervals, and differences are paired by episode."]
+    if all(len(runs) > 1 for runs in variants.values()):
+        notes.append("They include the spread between trainings.")
+    elif any(run.own["agent_steps"] for run in everyone):
+        notes.append("With one run, they leave out the spread between trainings: add seed=0,1,2.")
+    if any(run.stored["config"]["env"]["reward"].get("function") for run in everyone):
+        notes.append("Welfare is the plain one, without the reward function.")
+    if len({run.reward for run in everyone}) > 1:
+        notes.append("The variants have different rewards, so their welfare is not comparable.")
+    return [*notes, quote_note(label for label, runs in variants.items() if any(run.has_learned_quote for run in runs))]

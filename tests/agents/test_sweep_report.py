@@ -1,0 +1,69 @@
+"""A sweep ends with one row for each variant, and its runs keep their own outputs."""
+
+import json
+
+import numpy as np
+import pytest
+
+from wwwserve.agents.evaluation.sweep import report_sweep
+from wwwserve.agents.training import cli
+
+
+def write_run(folder, welfare, seed=0, *, reward=None, shaped=0.0, **agents):
+    episodes = (welfare + 100.0 * np.arange(8)).tolist()
+    metrics = {"attainment": [0.9] * 8, "unshaped_welfare": episodes, "welfare": [one + shaped for one in episodes]}
+    policy = {"dispatch": "market", "agent_steps": 1000, "learned_quote": False, "per_seed": metrics | {"price": [None] * 8}}
+    config = {"seed": seed, "env": {"name": "tiny", "reward": reward or {}}, "agents": {"name": "ppo", **agents}}
+    run = folder / f"{len([*folder.glob('*_run')])}_run"
+    run.mkdir()
+    (run / "evaluation.json").write_text(json.dumps({"scenario": "tiny", "policies": {"ppo_tiny": policy}, "config": config}))
+
+
+def rows_of(folder, capsys):
+    report_sweep(folder)
+    lines = capsys.readouterr().out.splitlines()
+    return [[part.strip() for part in line.split("│")[1:-1]] for line in lines if line.startswith("│")]
+
+
+def test_the_difference_is_paired_by_episode_and_includes_the_spread_between_trainings(tmp_path, capsys):
+    for seed in range(3):
+        write_run(tmp_path, 1000, seed, hidden=[8, 8])
+        write_run(tmp_path, 1000 + 20 * seed, seed, hidden=[64, 64])
+    first, second = rows_of(tmp_path, capsys)
+    assert first[:3] == ["agents.hidden=[8,8]", "3", "90.0%"]
+    assert second[-2:] == ["+20 [-30, +70]", "1,350 / 1,370 / 1,390"]
+
+    algorithms = json.loads((tmp_path / "marl_eval.json").read_text())["wwwserve"]["tiny"]
+    assert list(algorithms) == ["agents.hidden=[8;8]", "agents.hidden=[64;64]"]
+    runs = algorithms["agents.hidden=[64;64]"].values()
+    assert [np.mean(run["absolute_metrics"]["welfare"]) for run in runs] == [1350, 1370, 1390]
+    assert not any("price" in run["absolute_metrics"] for run in runs)
+
+
+def test_runs_that_all_end_served_as_trained_are_compared_in_that_way(tmp_path, capsys):
+    for seed in range(2):
+        write_run(tmp_path, 1000, seed)
+    for file in tmp_path.glob("*/evaluation.json"):
+        assert rows_of(tmp_path, capsys)[0][-1] == "1,350 / 1,350"
+        rival = {"per_seed": {"welfare": [500] * 4, "owner_gain": [7] * 4}}
+        file.write_text(json.dumps(json.loads(file.read_text()) | {"rival": rival}))
+    assert rows_of(tmp_path, capsys)[0][-2:] == ["500 / 500", "+7 [+7, +7]"]
+
+
+def test_welfare_is_plain_and_has_no_difference_under_other_weights(tmp_path, capsys):
+    write_run(tmp_path, 1000, reward={"gpu_cost": 400, "function": None})
+    write_run(tmp_path, 1000, reward={"gpu_cost": 400, "function": "mine:reward"}, shaped=77.0)
+    write_run(tmp_path, 2000, reward={"gpu_cost": 50, "function": None})
+    assert [row[-2:] for row in rows_of(tmp_path, capsys)] == [["", "1,350"], ["+0 [+0, +0]", "1,350"], ["not comparable", "2,350"]]
+
+
+@pytest.mark.e2e
+@pytest.mark.usefixtures("quick_training")
+def test_each_run_of_a_sweep_has_its_own_output(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    small = "env=tiny", "agents.steps=100", "agents.networks=2", "eval_seeds=2", "tracking=none"
+    cli.main(["-m", "seed=0,1", *small, "output=kept"])
+    assert sorted(path.as_posix() for path in tmp_path.glob("kept/*/*/card.yaml")) == [
+        f"{tmp_path}/kept/seed_{seed}/ppo_tiny/card.yaml" for seed in (0, 1)
+    ]
+    assert "│ ppo_tiny │    2 │" in capsys.readouterr().out
