@@ -23,8 +23,8 @@ class Game:
     curve_baselines: tuple[str, ...] = ()  # on a learning curve; that of a fleet shows its first two baselines
     policy: str  # a node's default
     policy_without_target: str = ""  # its default without a target attainment, if that differs
-    policies: Mapping[str, str]  # the purposes of shipped policies, by name
-    older_policies: Mapping[str, str] = field(default_factory=dict)
+    policies: Mapping[str, str] = field(default_factory=dict)  # the purposes of the recommended policies, by name
+    older_policies: Mapping[str, str] = field(default_factory=dict)  # those that stored data, a study or a rare setup needs
 
     @property
     def version(self) -> str:
@@ -56,8 +56,8 @@ DISPATCH = Game(
     best_rule="specialist",
     curve_baselines=("specialist", "paper", "local_only"),
     policy="ppo_wwwserve",
-    policies={"ppo_wwwserve": "the dispatch game, market=wwwserve"},
     older_policies={
+        "ppo_wwwserve": "the dispatch game, market=wwwserve",
         "ppo_wwwserve-2": "a second training run in the dispatch game",
         "best_response": "one provider among peers that play ppo_wwwserve",
         "ppo_paper-2": "the paper's scenario paper-2",
@@ -71,8 +71,7 @@ QUOTES = replace(
     market="quotes",
     arguments={},
     policy="ppo_general",
-    policies={"ppo_general": "engines that always run"},
-    older_policies={},
+    older_policies={"ppo_general": "engines that always run"},
 )
 ELASTIC = Game(
     title="fixed prices",
@@ -84,7 +83,6 @@ ELASTIC = Game(
     other_baselines=("least_requests", "constant:4-1-4", "paper", "random", "cache_aware"),  # with the best constant
     curve_baselines=("tuned_autoscaler", "hpa", "always_on"),
     policy="ppo_selfish",
-    policies={},
     older_policies={
         "ppo_selfish": "a provider that competes at fixed prices",
         "ppo_elastic": "providers that cooperate at fixed prices",
@@ -115,16 +113,19 @@ OPEN = Game(
     best_rule=TUNED_OPEN_RULES[0],
     rival=TUNED_OPEN_RULES[1],
     other_baselines=ELASTIC.baselines + TUNED_OPEN_RULES,
-    curve_baselines=ELASTIC.curve_baselines,
-    policy="ppo_provider_v4",
+    curve_baselines=(TUNED_OPEN_RULES[1], TUNED_OPEN_RULES[0], "always_on"),
+    policy="ppo_node",
     policy_without_target="ppo_provider_v2",
     policies={
-        "ppo_provider_v4": "a node that trades, under its owner's limits",
-        "ppo_provider_v3": "a node that trades, with a learned markup",
-        "ppo_provider_v2": "a node that trades without a target attainment",
-        "ppo_provider": "a market of providers that compete and set prices",
-        "ppo_router": "a market like the default scenario, with a quote from a long search",
+        "ppo_node": "a node that trades, under its owner's limits",
         "ppo_waves": "the default scenario: the policy of `make train`",
+    },
+    older_policies={
+        "ppo_provider_v4": "a node that trades, at a fixed markup",
+        "ppo_provider_v3": "a node that trades, with a heavily shaped reward",
+        "ppo_provider_v2": "a node that trades without a target attainment",
+        "ppo_provider": "a market without a node's limits, and the start of a fine-tuning",
+        "ppo_router": "a market like the default scenario, with a quote from a long search",
     },
 )
 GAMES = (OPEN, FLEET, ELASTIC, QUOTES, DISPATCH)

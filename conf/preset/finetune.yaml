@@ -5,12 +5,14 @@ defaults:
 
 name: finetuned_${env.name}
 curve_seeds: 0
-eval_seeds: ${recorded:4,32}
+by_kind:
+  generated: {eval_seeds: 32, finetune.validation_episodes: 32}
+  recorded:  {eval_seeds: 4,  finetune.validation_episodes: 16}
 finetune:
   keep_limits: false       # true: train under env.limits. That suits cooperative providers; selfish ones raise their prices under a target
   episode_s: 14400         # s, the longest training episode under recorded demand; it begins at any hour
   validation_s: 28800      # s, the same for validation, which uses the training days with other seeds
-  validation_episodes: ${recorded:16,32}
+  validation_episodes: null
   slowdown: 1.3            # factor on the engines' step time with which the advice is also tried
 agents:
   warm_start: ppo_provider
