@@ -1,6 +1,7 @@
-"""Skips by platform, the examples that Hypothesis tries, and less time in the garbage collector."""
+"""Skips by platform, the examples that Hypothesis tries, steady output, and less time in the garbage collector."""
 
 import gc
+import math
 import os
 import sys
 from collections.abc import Iterable
@@ -42,6 +43,12 @@ def pytest_pycollect_makemodule(module_path: Path, parent: pytest.Collector) -> 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("linux") and not IS_LINUX:
         pytest.skip("needs Linux")
+
+
+@pytest.fixture(autouse=True)
+def no_timed_progress_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What a command prints must not depend on how busy the machine is."""
+    monkeypatch.setattr("wwwserve.agents.progress.LINE_EVERY_S", math.inf)
 
 
 def pytest_collection_finish() -> None:

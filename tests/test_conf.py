@@ -19,8 +19,8 @@ from wwwserve.conf import ConfigError, run_folder, validate
 from wwwserve.conf.command_line import read_settings
 from wwwserve.conf.compose import configure, force
 from wwwserve.conf.paths import resolve_paths
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.scenario import Scenario
+from wwwserve.errors import warn_once
 from wwwserve.market.market_config import MarketConfig, Range
 
 PLACE = "mine.yaml"
@@ -69,7 +69,7 @@ def errors(**changes: Any) -> list[str]:
         ({"share": True}, "share must be a valid number, got true"),
         ({"share": float("nan")}, "share must be a finite number, got NaN"),
         ({"share": 0.5}, "share must not be 0.5"),
-        ({"open": "yes"}, 'open must be a valid boolean, got "yes"'),
+        ({"open": "maybe"}, 'open must be a valid boolean, got "maybe"'),
         ({"title": None}, "title must be a valid string, got null"),
         ({"animals": 3}, "animals must be a list, got 3"),
         ({"animals": [{"name": "cat", "lives": 8.5}]}, "animals.0.lives must be a valid integer, got 8.5"),
@@ -106,8 +106,8 @@ def test_a_file_of_ones_own_is_chosen_by_its_path_and_builds_on_others(tmp_path:
     (tmp_path / "mine" / "shorter.yaml").write_text("defaults: [short.yaml]\nname: shorter\n")
     monkeypatch.chdir(tmp_path)
     for path in ("mine/shorter.yaml", "./mine/shorter.yaml", str(tmp_path / "mine" / "shorter.yaml")):
-        found = configure(Settings, [f"env={path}", "env.arrivals_until_s=30"], "evaluate").env
-        assert (found.name, found.horizon_s, found.arrivals_until_s) == ("shorter", 50, 30)
+        found = configure(Settings, [f"env={path}", "env.arrivals_until_s=40"], "evaluate").env
+        assert (found.name, found.horizon_s, found.arrivals_until_s) == ("shorter", 50, 40)
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge.config import merged_settings
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from wwwserve.conf import load
 
 
@@ -87,3 +87,10 @@ def test_overrides_in_a_suite_start_at_its_file(tmp_path):
     scenario = write(tmp_path / "etc/mine.yaml")
     suite = write(tmp_path / "etc/suite.yaml", "experiments: {a: {set: [env=mine.yaml, market=paper, env.horizon_s=1.5]}}")
     assert load("suite", str(suite))[0]["experiments"]["a"]["set"] == [f"env={scenario}", "market=paper", "env.horizon_s=1.5"]
+
+
+def test_a_namesake_in_the_working_directory_does_not_replace_a_scenarios_file(tmp_path):
+    for folder in ("etc", "work"):
+        write(tmp_path / folder / "calls.csv")
+    values, _ = load("env", str(write(tmp_path / "etc/mine.yaml", "providers: [{demand: {trace: calls.csv}}]")))
+    assert values["providers"][0]["demand"]["trace"] == str(tmp_path / "etc/calls.csv")

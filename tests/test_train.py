@@ -16,7 +16,7 @@ import torch
 import yaml
 
 from live_bridge.config import load_terms
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from tests.serve import serve
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import cli
@@ -86,7 +86,7 @@ WRONG = {
     "seed=4_000_000": "command line: seed must differ from eval_first_seed, got 4000000 for both",
     "name=../up": "command line: name must be letters, digits, '.', '_' and '-', since it names a folder; got ../up",
     "seed=${nowhere}": "command line: Interpolation key 'nowhere' not found",
-    "~agents.gamma": "conf/agents/ppo.yaml: gamma is missing",
+    "~agents.clip": "conf/agents/ppo.yaml: clip is missing",
     "env.providers.0.demand.schedule=[[900,0,0]]": "demand generates no requests",
     "agents.networks=65536 agents.rollout=65536": "agents.networks=65536 needs about",
     "seed=1,2": "To sweep over it, add --multirun to your command line",
@@ -176,7 +176,7 @@ def test_a_baseline_is_evaluated_and_never_trained(tmp_path: Path) -> None:
     assert not any(name.endswith((".log", ".npz")) for name in names)
     assert not (tmp_path / "policies_trained").exists()
     for policy in ("constant", *BASELINES["quotes"]):
-        assert policy in done.stdout
+        assert policy in json.loads((folder / "evaluation.json").read_text())["policies"]
     saved = yaml.safe_load((folder / "config.yaml").read_text())
     assert saved["seed"] == 5 and saved["env"]["horizon_s"] == 60
 

@@ -4,8 +4,9 @@ from dataclasses import replace
 
 from wwwserve.agents.policies.registry import find, read_card
 from wwwserve.agents.training.config.settings import DrawnMarkets, ReserveLearner
+from wwwserve.conf.validation import require
 from wwwserve.envs.demand.recorded import days
-from wwwserve.envs.scenario import Scenario, require
+from wwwserve.envs.scenario import Scenario
 from wwwserve.market.autoscaler.learned import INTERVAL_S
 
 

@@ -10,8 +10,8 @@ from typing import Unpack
 
 from rich.table import Table
 
-from wwwserve.agents.atomic_io import write_results, write_whole
-from wwwserve.agents.evaluation.episodes import join_results, run_seeds
+from wwwserve.agents.evaluation import scoring
+from wwwserve.agents.evaluation.episodes import join_results
 from wwwserve.agents.evaluation.plots import draw_curves
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult, show, to_json
 from wwwserve.agents.git_info import source
@@ -24,6 +24,7 @@ from wwwserve.agents.training.config.settings import ReserveLearner
 from wwwserve.agents.training.reporting.tracker import Tracker, wandb_run
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.demand.count_plot import plot_demand
@@ -108,7 +109,7 @@ def _evaluate(run: RunConfig, settings: ReserveLearner, exported: Path) -> Evalu
             for name, reserve in reserves.items():
                 simulation = Simulation(env=replace(env, limits=replace(env.limits, reserve=reserve)), market=run.market)
                 policy = load(name if name == "always_on" else settings.providers, seed=run.eval_first_seed)
-                evaluation = run_seeds(simulation, policy, 1, run.eval_first_seed + index)
+                evaluation = scoring.score(simulation, policy, 1, run.eval_first_seed + index, record=True).evaluation
                 result = evaluation.played[policy.name]
                 results[name].append(replace(result, name=name, providers={}, wealth=result.wealth[..., :0]))  # sizes differ
                 advance()

@@ -1,14 +1,18 @@
 """The command line of `wwwserve train`: Hydra, sweeps and resuming. Slow imports follow after the settings are checked."""
 
 import argparse
+import atexit
+import gc
 import os
+import re
 import shlex
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import asdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, replace
 from itertools import chain, product
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 import hydra
@@ -18,15 +22,15 @@ from hydra.errors import CompactHydraException
 from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
+from wwwserve.agents.jobs import silent_resource_trackers, stopping_with_launcher
 from wwwserve.agents.signals import exit_status
 from wwwserve.agents.training.config.run_config import RunConfig, check_fits
 from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.run import finished_score, train_in
-from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
+from wwwserve.agents.training.stored.relative_paths import repeated_overrides
 from wwwserve.agents.training.stored.resume import (
     AUTO,
     command_of,
-    earlier_folder,
     find_by_command,
     find_in_sweep,
     resume_path,
@@ -34,9 +38,23 @@ from wwwserve.agents.training.stored.resume import (
     with_stored_settings,
 )
 from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE, auto_folder, locked
+from wwwserve.agents.training.stored.stored_defaults import as_sweep_began, stored_defaults, with_values
+from wwwserve.atomic_io import DiskFullError, naming_full_disk
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, own_files, quoted, text_of
+from wwwserve.conf.compose import (
+    as_overrides,
+    checked,
+    configure,
+    configure_each,
+    force,
+    keeping_resolvers,
+    key_of,
+    options_of,
+    own_files,
+    quoted,
+    text_of,
+)
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.stored_lengths import continuing
 from wwwserve.conf.stored_run import StoredRun
@@ -55,8 +73,26 @@ EXAMPLES = {
     "resume=auto": "start a run; the same line continues it after a preemption",
     "resume=runs/wwwserve/ppo/2026-01-31_12-00-00_s0": "resume from a run's checkpoint",
 }
+# For the folders in conf/config.yaml. A launcher's workers import this module, and need them too.
+OmegaConf.register_new_resolver("wwwserve.new_folder", lambda *words: str(new_folder(*words)), use_cache=True, replace=True)
+OmegaConf.register_new_resolver(
+    "wwwserve.folder_name", lambda text: re.sub(r"[^\w.=-]+", "_", text.replace("++", ""))[:100], replace=True
+)
 
 
+@contextmanager
+def _few_full_collections() -> Iterator[None]:
+    """Each walks through the million objects of torch and numba: seconds in all, while they load and at the exit."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(*thresholds[:2], 1000)
+    atexit.register(gc.freeze)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
+
+
+@_few_full_collections()
 def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:
     """Run the command line; a wrong setting is refused before anything heavy is loaded, with exit code 2."""
     line = parser(command, ABOUT, EXAMPLES)
@@ -76,18 +112,26 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     if given.cfg:
         print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
         return
+    if not given.multirun and runs[0].defaults:  # Hydra names the folder before the job fills in the defaults
+        overrides += as_overrides({key: value for key, value in runs[0].defaults.filled.items() if f"${{{key}}}" in str(folder)})
     sweep = _sweep(overrides) if given.multirun else []
     choices = chain(*options_of(overrides).values()) if given.multirun else overrides
-    sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
+    argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
     try:
         # Python 3.14 rejects a help text of Hydra 1.3 that is not a string. Hydra's help is never shown here.
-        with patch.object(argparse.ArgumentParser, "_check_help", create=True), own_files(choices):
+        with (
+            patch.object(argparse.ArgumentParser, "_check_help", create=True),
+            patch.object(sys, "argv", argv),
+            keeping_resolvers(),
+            silent_resource_trackers(),
+            own_files(choices),
+        ):
             hydra.main(version_base="1.3", config_path=str(FOLDER), config_name="config")(job)()
     finally:
         if sweep:
-            from wwwserve.agents.evaluation.results import show, sweep_table
+            from wwwserve.agents.evaluation.sweep import report_sweep
 
-            show(sweep_table(Path(text_of(sweep[-1]))))
+            report_sweep(Path(text_of(sweep[-1])))
 
 
 def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
@@ -104,11 +148,15 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
         if is_sweep and not folder.exists():  # a stored sweep may have its swept values in the digest
             folder = _auto_sweep_folder(settings)
         overrides = [*overrides, f"{key}={folder.as_posix()}"]
+    if is_sweep and (runs := StoredRun.all_in(folder)):
+        return repeated_overrides(overrides, runs[0])
     if not is_sweep and StoredRun(folder).exists:
+        if StoredRun(folder).is_from_elsewhere:
+            return _with_stored_run(folder, overrides)
         try:
             configure(RunConfig, overrides)
         except ConfigError:  # a file that the first start read may be gone; any other error is raised again
-            return with_stored_settings(RunConfig, folder, overrides)
+            return _with_stored_run(folder, overrides)
     return overrides
 
 
@@ -151,9 +199,17 @@ def resumed(overrides: Sequence[str]) -> list[str]:
         return list(overrides)
     if not path.exists():
         raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")
-    return with_stored_settings(RunConfig, run_folder_of(path), overrides)
+    return _with_stored_run(run_folder_of(path), overrides)
 
 
+def _with_stored_run(folder: Path, overrides: Sequence[str]) -> list[str]:
+    """The run may also name Python modules in its working folder."""
+    if StoredRun(folder).is_from_elsewhere:
+        sys.path.append(str(StoredRun(folder).working_folders[0]))
+    return with_stored_settings(RunConfig, folder, overrides)
+
+
+@stopping_with_launcher()
 def job(config: DictConfig) -> float:
     """Do one run under Hydra; returns its score. A multirun continues after a failed run."""
     from wwwserve.agents.training.algorithms.loop import CheckpointError, LearningError
@@ -167,32 +223,39 @@ def job(config: DictConfig) -> float:
         continues_sweep = config.get("resume") == AUTO and HydraConfig.get().mode == RunMode.MULTIRUN
         has_moved = continues_sweep and not StoredRun(folder).exists
         with continuing(find_by_command(folder.parent, given) if has_moved else None):
-            run = configured = checked(RunConfig, config, HydraConfig.get())
+            run = checked(RunConfig, config, HydraConfig.get())
         check_fits(run)
         if continues_sweep:
             folder = _folder_in_sweep(run, folder)
-        if continues_sweep and not StoredRun(folder).exists:
-            run = continued(run, StoredRun(folder), given, occasion="join_sweep")
-            folder = _folder_in_sweep(run, folder)
-        elif not run.resume and HydraConfig.get().mode == RunMode.MULTIRUN:
-            run = continued(run, StoredRun(folder), given, occasion="join_sweep")
-        run = continued(run, StoredRun(earlier_folder(run.resume, folder)), given, occasion="command")
+        defaults: dict[str, Any] = {}
+        if HydraConfig.get().mode == RunMode.MULTIRUN and run.resume in {None, AUTO} and not StoredRun(folder).exists:
+            run, defaults = as_sweep_began(run, folder.parent, given)
+            folder = _folder_in_sweep(run, folder) if continues_sweep else folder
+        if run.resume == AUTO and (stored := stored_defaults(run, folder)):
+            run, defaults = with_values(run, stored), defaults | stored
+        if defaults:
+            print(f"keeping the defaults with which this work began: {' '.join(as_overrides(defaults))}", file=sys.stderr)
         recipe_of(run).check_folder(folder)
-        with locked(folder):
+        with naming_full_disk(folder), locked(folder):
             score = finished_score(run, folder)
             if score is not None:
                 print(f"resume=auto: the run in {folder} has finished; nothing is left to do")
                 return score
-            command = command_of([*given, *repaired_overrides(configured, run)])
-            return train_in(run, folder, None, command, _hydra_files(config), _variant(run)).score
+            command = command_of([*given, *as_overrides(defaults)])
+            return train_in(_with_own_output(run), folder, None, command, _hydra_files(config), _variant(run)).score
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
+    except DiskFullError as error:
+        raise CompactHydraException(f"{error}{_way_on(config, folder)}") from None
     except KeyboardInterrupt as stop:
-        way_on = f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
-        if config.resume == AUTO:
-            way_on = "; run the same command again to continue"
-        sys.stderr.write(f"stopped{way_on}\n")
+        sys.stderr.write(f"stopped{_way_on(config, folder)}\n")
         sys.exit(exit_status(stop))
+
+
+def _way_on(config: DictConfig, folder: Path) -> str:
+    if config.resume == AUTO:
+        return "; run the same command again to continue"
+    return f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
 
 
 def _variant(run: RunConfig) -> str | None:
@@ -204,6 +267,18 @@ def _variant(run: RunConfig) -> str | None:
     in_title = () if run.name else (f"env={run.env.name}", f"env.name={run.env.name}", f"agents={run.agents.name}")
     swept = [override.lstrip("+") for override in config.overrides.task if key_of(override) not in skipped]
     return ",".join(override for override in swept if override not in in_title) or None
+
+
+def _with_own_output(run: RunConfig) -> RunConfig:
+    """Give a run of a sweep a folder inside `output`, unless its name or its `output` tells it from the others."""
+    config = HydraConfig.get()
+    if not run.output or config.mode != RunMode.MULTIRUN:
+        return run
+    fixed = config.job.config.override_dirname.exclude_keys
+    is_seed_swept = "seed" not in fixed and "seed" in map(key_of, config.overrides.task)
+    words = [f"seed={run.seed}"] * is_seed_swept + [word for word in (_variant(run) or "").split(",") if word]
+    name = re.sub(r"[^\w.-]+", "_", " ".join(word for word in words if key_of(word) != "output"))
+    return replace(run, output=str(Path(run.output, name if len(name) <= 100 else f"{config.job.num}_{name[:100]}")))
 
 
 def _folder_in_sweep(run: RunConfig, assigned: Path) -> Path:

@@ -9,10 +9,9 @@ from typing import Any
 import numpy as np
 import yaml
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves
-from wwwserve.agents.policies.export import plain
+from wwwserve.agents.export.export import plain
 from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.policies.policy import Policy, load_trained
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, folder_of, read_card, stage_steps
@@ -27,6 +26,7 @@ from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import METRICS
 from wwwserve.agents.training.stored.resume import earlier_folder
 from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE
+from wwwserve.atomic_io import write_whole
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES

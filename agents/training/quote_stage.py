@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, Self
 
 import numpy as np
 
-from wwwserve.agents.evaluation.episodes import welfare_by_episode
-from wwwserve.agents.policies.lineup import playable
+from wwwserve.agents.evaluation.scoring import score
+from wwwserve.agents.export.lineup import playable
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, quote_on, read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
@@ -25,7 +25,7 @@ from wwwserve.market.quote_function import QuoteFunction
 
 VALIDATION_SEED = 3_600_000
 _VALIDATION_EPISODES = 8, 64
-"""One for each generation, within these bounds."""
+"""In each market, one for each of its generations, within these bounds. The lower one is at most twice `eval_seeds`."""
 _CURVE_POINTS = 4
 
 
@@ -60,7 +60,7 @@ def learn_quote(
 
     def welfare(quote: QuoteFunction, simulations: Sequence[Simulation], seed: int, episodes: int) -> float:
         policy = replace(levels.player(seed), quote=quote)
-        return sum(float(welfare_by_episode(one, policy, seed, episodes).mean()) for one in simulations)
+        return sum(float(score(one, policy, episodes, seed + index).welfare.mean()) for index, one in enumerate(simulations))
 
     budget = {} if levels.budget == levels.steps else {"budget": levels.budget}  # a learner's checkpoint has none
     state = _first_state(start, {"steps": levels.steps, **budget, **asdict(settings)}, stored)
@@ -69,10 +69,11 @@ def learn_quote(
         tracker.log(values, step)
     quote, left = QuoteFunction(tuple(state["weights"])), range(len(state["log"]), count)
     results = quote_search.generations(markets, levels.player(0).policy, quote, settings, left, run.seed)
+    points = 1 if run.is_short else _CURVE_POINTS
     with progress_bar("quote search", len(left)) as advance:
         for done, (quote, reward) in enumerate(results, left.start + 1):
             values, step = {"quote/reward_mean": reward}, levels.steps + round(settings.share * levels.budget * done / count)
-            if run.curve_seeds and done * _CURVE_POINTS % count < _CURVE_POINTS:
+            if run.curve_seeds and done * points % count < points:
                 values["quote/welfare"] = welfare(quote, [run.curve_simulation], curve.SEED, run.curve_seeds)
             state["weights"] = list(quote.weights)
             state["log"].append((values, step))
@@ -80,7 +81,8 @@ def learn_quote(
             tracker.log(values, step)
             advance()
 
-    episodes = int(np.clip(count, *_VALIDATION_EPISODES))
+    fewest, most = _VALIDATION_EPISODES
+    episodes = int(np.clip(count // len(given), min(fewest, 2 * run.eval_seeds), most))
     candidates = {
         "the formula": QuoteFunction(),
         **({"the first quote": start} if start.kind.has_weights else {}),

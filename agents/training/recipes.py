@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from wwwserve.agents.policies.registry import check_markups, folder_of, markups_of, member_folder, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
+from wwwserve.agents.training.config.defaults import can_halve
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import (
     DrawnMarkets,
@@ -24,14 +25,15 @@ from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.stored.resume import AUTO
 from wwwserve.conf import ConfigError
 from wwwserve.conf.unused import Unused
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.errors import warn_once
 from wwwserve.games import FLEET, OPEN
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.quote_function import Kind
 
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.report.summary import Comparison
+    from wwwserve.agents.training.markets.drawn_markets import MarketMixture
     from wwwserve.agents.training.reporting.assessment import Assessment
     from wwwserve.agents.training.reporting.baselines import Baselines
     from wwwserve.agents.training.result import Result
@@ -40,6 +42,9 @@ if TYPE_CHECKING:
 RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
 """Fewer, since each episode lasts a day."""
 _QUOTE_WINDOW_S = 2400.0
+_QUOTE_MARKETS = 21
+"""Drawn markets in which a quote is searched."""
+_GOLDEN_RATIO = (1.0 + 5.0**0.5) / 2.0
 _HOMES = {
     2: "market=wwwserve or market=quotes",
     3: "market=elastic, or for a fleet env.front_door.miss_worth_s",
@@ -195,14 +200,20 @@ class PolicyRecipe(ServedRecipe):
         others: dict[str, object] = {
             f"agents={agents.name}": agents.name not in {"ppo", "maskable_ppo"},
             "agents.independent": agents.independent,
-            "drawn_markets": run.drawn_markets,
             "env.front_door": run.env.front_door,
         }
         if agents.league:
             refuse_conflicts(others, "does not work beside agents.league; remove it, or set agents.league=null")
         if agents.node_limits != "never":
-            others |= {"env.buyers": run.env.buyers, "market.payment=null": not run.market.payment}
+            others |= {
+                "drawn_markets": run.drawn_markets,
+                "env.buyers": run.env.buyers,
+                "market.payment=null": not run.market.payment,
+            }
             refuse_conflicts(others, "does not work beside agents.node_limits; remove it, or set agents.node_limits=never")
+        if agents.node_limits == "half" and not can_halve(agents.networks, agents.copies):
+            rule = f"must be a multiple of {2 * (agents.copies or 1)} beside agents.node_limits=half, got {agents.networks}"
+            raise ValueError(f"agents.networks {rule}; change it, or set agents.node_limits=never")
 
     def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
         """A policy that is trained for a node's limits gets its quote under them."""
@@ -262,6 +273,7 @@ class DrawnRecipe(PolicyRecipe):
         super().check()
         run, agents = self.run, self.agents
         imitation = agents.imitation if isinstance(agents, SB3Learner) and not agents.warm_start else None
+        league = getattr(agents, "league", None)
         conflicts = {
             "agents.imitation.enabled": imitation and imitation.applies_in(run.market),
             "mixture": run.mixture,
@@ -273,23 +285,44 @@ class DrawnRecipe(PolicyRecipe):
             "env.reward.latency": run.env.reward.latency,
             "env.reward.token_cost": run.env.reward.token_cost,
             "market.payment=null": not run.market.payment,
+            "agents.league.snapshots": league and league.snapshots,
         }
         refuse_conflicts(conflicts, _NO_DRAWN_MARKETS)
+        if league:
+            rule = "does not work beside agents.league, which seats the opponents in env; remove one of the two"
+            refuse_conflicts({"drawn_markets.env_opponents": self.drawn.env_opponents}, rule)
         interval_s = agents.decision_interval_s or run.env.decision_interval_s
         check_drawn_markets(scenario(self.drawn.scenario), self.drawn, interval_s)
 
     def unused_settings(self) -> Iterator[Unused]:
         only_scored = "on a training in drawn_markets, only on its evaluation"
         yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
-        yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
+        if not (self.run.quote_search and self.run.quote_search.share):
+            yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
+        yield ("quote_search.mixture",), "beside drawn_markets, in which the quote is searched too"
         yield ("market.initial_credit",), "on drawn_markets, which draw their credit; it applies to episodes of env"
         if not self.drawn.env_share:
             drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
             yield drawn, f"{only_scored}; raise drawn_markets.env_share"
+            yield ("agents.league",), "without episodes of env; raise drawn_markets.env_share, or set drawn_markets.opponents"
         yield from super().unused_settings()
 
+    def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
+        """Draw markets in the shares of the training. The search takes them in turn, so each kind is spread over the list."""
+        markets = self._markets(self.run.seed)
+        return [markets.draw((0.5 + index * _GOLDEN_RATIO) % 1.0, _QUOTE_WINDOW_S) for index in range(_QUOTE_MARKETS)]
+
+    def learner_settings(self, batch: "TrainingBatch") -> Learner:
+        """The batch seats the league itself, in each market that it draws."""
+        return replace(self.agents, league=None) if isinstance(self.agents, SB3Learner) else self.agents
+
+    def _markets(self, seed: int) -> "MarketMixture":
+        from wwwserve.agents.training.markets.batches import market_mixture
+
+        return market_mixture(self.run.training_env, self.run.market, self.drawn, seed)
+
     def _batch(self, seed: int, threads: int) -> "TrainingBatch":
-        from wwwserve.agents.training.markets.batches import drawn_batch
+        from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
 
         drawn, market = self.drawn, self.run.market
         opponents = {
@@ -301,7 +334,7 @@ class DrawnRecipe(PolicyRecipe):
                 card = read_card(folder)
                 if len(markups_of(card)) != len(market.markups):  # other markups at as many levels can be played
                     check_markups(f"drawn_markets.{key}: {folder.name}", card, market)
-        return drawn_batch(self.run.training_env, self.run.market, self.agents, self.drawn, seed)
+        return DrawnBatch(self._markets(seed), self.agents)
 
 
 @dataclass(frozen=True)

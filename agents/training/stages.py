@@ -4,7 +4,6 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.policies.policy import load, load_trained
 from wwwserve.agents.policies.registry import policy_files, suffix_of
@@ -13,11 +12,13 @@ from wwwserve.agents.training.config.settings import Fixed, Learner, ReserveLear
 from wwwserve.agents.training.recipes import ExportedRecipe, PolicyRecipe, ReserveRecipe, ServedRecipe, recipe_of
 from wwwserve.agents.training.reporting.assessment import assess, play_verdict
 from wwwserve.agents.training.reporting.baselines import Baselines, evaluating_baselines
-from wwwserve.agents.training.reporting.outputs import publish, report, report_scores
+from wwwserve.agents.training.reporting.outputs import publish, report, report_scores, store
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.stored.resume import AUTO, WARM_START_COPY, earlier_folder
 from wwwserve.agents.training.stored.run_state import store_settings
+from wwwserve.agents.training.stored.stored_defaults import store_given_keys
+from wwwserve.atomic_io import write_whole
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.algorithms.loop import Checkpoint, LoopOptions
@@ -59,6 +60,7 @@ def learn_export_evaluate(
     run: RunConfig, folder: Path, tracker: Tracker, resumed: "Checkpoint | None", command: str | None
 ) -> Result:
     store_settings(folder, asdict(run), earlier_folder(run.resume, folder) if run.resume else None)
+    store_given_keys(run, folder)
     start, recipe = Start(run, folder, resumed, command), recipe_of(run)
     if isinstance(recipe, PolicyRecipe):
         return train_policy(recipe, start, tracker)
@@ -109,13 +111,13 @@ def _evaluate_policy(
     subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
     evaluation, behaviour = baselines.evaluate(subject)
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
-    verdict = play_verdict(run, result, baselines)
-    scores = report_scores(run, subject, result, tracker, verdict)
+    scores = report_scores(run, subject, result, tracker)
     try:
-        assessment = recipe.assess(result, verdict, baselines, tracker)
+        assessment = recipe.assess(result, play_verdict(run, result, baselines), baselines, tracker)
         scores |= assessment.metrics
     finally:
         tracker.log(scores, steps)  # in one call: programs read the scores from the last row of metrics.csv
+    store(assessment, folder)
     policy = publish(run, policy, result, assessment, tracker, start.steps_of_other_run)
     report(run, result, assessment, behaviour, tracker)
     print(assessment.commands(run, policy, folder))
@@ -131,7 +133,9 @@ def _evaluate_baseline(run: RunConfig, folder: Path, tracker: Tracker) -> Result
         evaluation, behaviour = baselines.evaluate(subject)
     result = Result(run.title, folder, None, 0, 0.0, subject.name, evaluation, run.scored_metric)
     tracker.log(report_scores(run, subject, result, tracker), result.agent_steps)
-    report(run, result, assess(run, result), behaviour, tracker)
+    assessment = assess(run, result)
+    store(assessment, folder)
+    report(run, result, assessment, behaviour, tracker)
     return result
 
 

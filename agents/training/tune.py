@@ -18,15 +18,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
+from wwwserve.agents.training.config.defaults import Defaults
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.run import RunConfig, train
-from wwwserve.agents.training.stored.inputs import Inputs
-from wwwserve.agents.training.stored.repairs import continued, repaired_overrides
+from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.stored.resume import changed_settings, resume_path, with_stored_settings
-from wwwserve.agents.training.stored.run_state import locked, write_variant
-from wwwserve.conf import ConfigError
+from wwwserve.agents.training.stored.run_state import locked, store_settings, write_variant
+from wwwserve.agents.training.stored.stored_defaults import store_given_keys, stored_defaults, unrecorded_defaults, with_values
+from wwwserve.conf import ConfigError, flatten
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import configure, key_of
+from wwwserve.conf.compose import as_overrides, configure, key_of
 from wwwserve.conf.stored_lengths import continuing
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.market.market_config import Range
@@ -86,8 +87,8 @@ class Search(RunConfig):
         """Add nothing: each trial restores the settings of a resumed run itself."""
         return overrides
 
-    def __post_init__(self) -> None:
-        super().__post_init__()
+    def __post_init__(self, defaults: Defaults | None) -> None:  # type: ignore[override]
+        super().__post_init__(defaults)
         if not isinstance(self.agents, Learner | ReserveLearner):
             raise ValueError(f"agents is {self.agents.name}, which has nothing to learn; choose a learner")  # noqa: TRY004
         if not self.space:
@@ -150,7 +151,7 @@ def _with_keys_of(known: Any, values: Any) -> Any:
 
 
 def _earlier_search(overrides: Sequence[str]) -> Path | None:
-    """Find the search that this command began, even if that has fewer settings, or has read its logs differently."""
+    """Find the search that this command began, even if that has other defaults, or has read its logs differently."""
     search = configure(Search, overrides, "tune")
     if _folder_of(search).exists():
         first = _first_trial(_folder_of(search))
@@ -162,12 +163,11 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
         stored = StoredRun(trial).settings
         if any(OmegaConf.select(OmegaConf.create(stored), key, default=...) is ... for key in named):
             continue
-        _ = StoredRun(trial).release  # a damaged record is an error, and no reason to start again
-        with suppress(ConfigError):  # its defaults may not suit this command
-            begun = continued(search, StoredRun(trial), overrides, occasion="find_search")
+        _ = StoredRun(trial).stamps  # a damaged record is an error, and no reason to start again
+        for begun in _with_defaults_of(trial, search, overrides):
             if _folder_of(begun, stored) == trial.parent:
                 return trial.parent
-            if _folder_of(continued(begun, StoredRun(trial), occasion="check_search"), stored) == trial.parent:
+            if _folder_of(with_stored_lengths(begun, trial, trial.parent), stored) == trial.parent:
                 read_otherwise.append(trial.parent)
     if read_otherwise:
         return read_otherwise[0]
@@ -175,6 +175,19 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
         choices = "".join(f"\n  {shlex.quote(f'resume={other}')}" for other in others)
         print(f"starting a new search; to continue an earlier one with its own settings, add one of:{choices}", file=sys.stderr)
     return None
+
+
+def _with_defaults_of(trial: Path, search: Search, overrides: Sequence[str]) -> Iterator[Search]:
+    """Yield what this command may have meant when the search of a trial began."""
+    if StoredRun(trial.parent).exists:
+        with suppress(ConfigError, ValueError):  # its defaults may not suit this command
+            yield with_values(search, stored_defaults(search, trial.parent))
+        return
+    yield search
+    for defaults in unrecorded_defaults(StoredRun(trial).settings):
+        unset = {key: value for key, value in defaults.items() if key not in map(key_of, overrides)}
+        with suppress(ConfigError):
+            yield configure(Search, [*as_overrides(unset), *overrides], "tune")
 
 
 def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:
@@ -187,9 +200,12 @@ def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:
     if search.sweep_metric not in {None, metric}:
         raise ConfigError(f"command line: sweep_metric cannot change in {folder}, got {search.sweep_metric}; start a new search")
     of_train = [override for override in overrides if not _is_of_search(override)]
+    values = dict(flatten(stored))
+    drawn = as_overrides({key: values[key] for key in search.space if key in values})  # they may have selected other defaults
+    restored = with_stored_settings(RunConfig, trial, [*of_train, *drawn], skip=[*search.space, "eval_seeds", "eval_first_seed"])
     return [
         *([f"sweep_metric={metric}"] if metric else []),
-        *with_stored_settings(RunConfig, trial, of_train, skip=[*search.space, "eval_seeds", "eval_first_seed"]),
+        *(override for override in restored if override not in drawn),
         f"validation_seeds={stored['eval_seeds']}",
         f"validation_first_seed={stored['eval_first_seed']}",
         *filter(_is_of_search, overrides),
@@ -200,7 +216,7 @@ def _check_inputs(search: Search, folder: Path) -> None:
     """Record the files of a search, and refuse to continue it if one has changed."""
     way_out = "undo the change, or start a new search with another folder= and without resume="
     trial = _first_trial(folder)
-    begun = continued(search, StoredRun(trial), occasion="check_search") if trial else search
+    begun = with_stored_lengths(search, trial, folder) if trial else search
     for key in changed_settings(trial, asdict(begun), search.space) if trial else ():
         if key.endswith((".stored.prompt_quantiles", ".stored.output_quantiles")):
             setting = key.rpartition(".stored.")[0]
@@ -208,6 +224,9 @@ def _check_inputs(search: Search, folder: Path) -> None:
     inputs = Inputs(search)
     inputs.refuse_changes(folder, way_out)
     inputs.write(folder, folder)
+    if not trial:
+        store_settings(folder, asdict(search), None)
+        store_given_keys(search, folder)
 
 
 def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -> "Study":
@@ -231,9 +250,8 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         drawn = [f"{key}={span.draw(trial, key)}" for key, span in search.space.items()]
         judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
         with continuing(first_trial):
-            configured = configure(RunConfig, [*overrides, *drawn, *judged])
-        run = continued(configured, StoredRun(first_trial), occasion="join_search") if first_trial else configured
-        trial.set_user_attr("drawn", [*drawn, *repaired_overrides(configured, run)])
+            run = configure(RunConfig, [*overrides, *drawn, *judged])
+        trial.set_user_attr("drawn", drawn)
         run = replace(run, env=run.env.for_training())  # a search must not see the test days
         if isinstance(run.agents, ReserveLearner):
             run = replace(run, agents=replace(run.agents, eval_split="train"))

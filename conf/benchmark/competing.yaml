@@ -1,4 +1,4 @@
-# Scores policies like the rows of docs/baselines.md, "Competing": market-v4 without a node's limits
+# Scores policies like the rows of benchmarks/algorithms/README.md, "Competing": market-v4 without a node's limits
 name: competing
 report: rival
 seeds: 3

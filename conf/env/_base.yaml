@@ -1,6 +1,7 @@
 # Defaults of all scenarios: a file names its parents in `defaults`, and sets only what differs
 horizon_s: 1200             # s, length of an episode: every deadline lies inside
 arrivals_until_s: 900       # s, no request arrives later
+max_idle_s: null            # s for which an episode may outlast its arrivals; null = about what its deadlines need
 decision_interval_s: 5      # s between decisions; training may use another interval (conf/agents)
 min_providers: null         # fewest in an episode, drawn anew each time; null = all
 mix_s: 450                  # s in which the mix of kinds of requests moves to another
@@ -16,7 +17,7 @@ engine_jitter: 0.1          # engine coefficients vary by +- this an episode: th
 engine_slowdown: 1          # true time of an iteration over what providers believe: 1.3 = 30 % slower than their profiles
 engine_slowdown_spread: 1   # each episode draws that up to this factor off
 max_in_flight: null         # requests per engine beyond which a load balancer rejects, like vLLM's --max-num-queued-reqs
-buyers: null                # paying users, who choose a provider by its price or leave; docs/pricing_game.md
+buyers: null                # paying users, who choose a provider by its price or leave; docs/environment.md
 limits:                     # of each provider's owner, as on a node; docs/capacity.md
   target_attainment: null   # share of requests in time; 0.99 is a trading node's default; null = none, and none of the next six
   headroom: 1.1             # goodput that the market keeps running, over its forecast demand
@@ -38,4 +39,4 @@ reward:
   token_cost: 0             # of a token executed
   gpu_cost: 400             # of a dollar spent on the own engine, in an elastic market: a miss is worth half a cent
   team_share: 0             # 0 = selfish, 1 = one team
-  function: null            # my_module:reward, called with the parts by name instead of these weights, but for team_share; docs/training_reference.md
+  function: null            # my_module:reward, called with the parts by name instead of these weights, but for team_share; docs/training.md

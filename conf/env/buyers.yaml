@@ -1,4 +1,4 @@
-# The pricing game: equal providers sell to paying users, who buy from one of them or leave; docs/pricing_game.md
+# The pricing game: equal providers sell to paying users, who buy from one of them or leave; docs/environment.md
 defaults: [_base, _lab]
 name: buyers
 arrivals_until_s: 1200

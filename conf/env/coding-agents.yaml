@@ -1,5 +1,5 @@
 # Coding agents, which send a long context again and again, on eight equal engines
-# source    lengths, turns and pauses: a public trace of agent sessions (envs/wwwserve/demand/data/lengths/agent.csv); lognormals match its
+# source    lengths, turns and pauses: a public trace of agent sessions (envs/demand/data/lengths/agent.csv); lognormals match its
 #           medians and 90th percentiles
 # inferred  the hardware, the load and the objectives. A session ends at 131,072 tokens; many recorded ones grow longer
 defaults: [_base, _lab]

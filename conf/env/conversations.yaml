@@ -1,5 +1,5 @@
 # Chats about long documents, on eight equal engines
-# source    lengths, turns and pauses: Mooncake's conversation trace (envs/wwwserve/demand/data/lengths/conversation.csv); lognormals match its
+# source    lengths, turns and pauses: Mooncake's conversation trace (envs/demand/data/lengths/conversation.csv); lognormals match its
 #           medians and means
 # inferred  the hardware, the load and the objectives
 defaults: [_base, _lab]

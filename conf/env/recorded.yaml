@@ -1,5 +1,5 @@
 # Eight unequal GPUs under recorded days of real services, in true time; training and evaluation use different days
-# source    envs/wwwserve/demand/data/days, whose files say where they are from
+# source    envs/demand/data/days, whose files say where they are from
 # inferred  all but the course of the demand: its size, the requests' lengths, the hardware and what users expect
 defaults: [_base, _world, _tiers]
 name: recorded

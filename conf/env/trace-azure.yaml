@@ -1,5 +1,5 @@
 # Recorded conversations: eight providers, each with its own ten minutes of one hour of a production service
-# source    envs/wwwserve/demand/data/traces/azure-conversation.csv, which says where it is from and how it was cut
+# source    envs/demand/data/traces/azure-conversation.csv, which says where it is from and how it was cut
 # inferred  the hardware, half of it too small for its own users, and what they expect
 defaults: [_base, _lab]
 name: trace-azure

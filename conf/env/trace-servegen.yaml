@@ -1,5 +1,5 @@
 # A day of eight customers in half an hour, one a provider: when one is busy, the others hardly ever are
-# source    envs/wwwserve/demand/data/traces/servegen-reasoning.csv, which says where it is from and what was drawn
+# source    envs/demand/data/traces/servegen-reasoning.csv, which says where it is from and what was drawn
 # bound     pooling: the 99th percentile of the load over its mean falls from 6.0 for one customer to 3.2 for all eight
 # inferred  the hardware, the mean load (450 tokens/s), and what users expect
 defaults: [_base, _lab]

@@ -7,7 +7,7 @@ advertise: null                               # URL at which peers reach this no
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: null                                  # terms of the market: a name in conf/market, or a YAML file; null = those of the network or data_dir, else of the policy's training, else open
-policy: null                                  # name or folder of a policy, or module:quote; null = ppo_provider_v4 on a node that trades; on its own, ppo_fleet_v2 if it can release an engine, else ppo_general
+policy: null                                  # name or folder of a policy, or module:quote; null = ppo_node on a node that trades; on its own, ppo_fleet_v2 if it can release an engine, else ppo_general
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s from arrival to the last token; null = this tier is not offered
@@ -71,7 +71,7 @@ capacity:
   reserve: null                               # what sizes the market's reserve on a provider: formula, learned, fallback (the policy decides, and the reserve returns after misses), or the folder of a trained one; a headroom that you set stays a lower bound; null = learned, or formula if you set headroom
   make_or_buy: null                           # stop buying what the own engine would make for less, judged by the bills, where peers set prices; null = true on a provider with a target, unless its card advises otherwise under as_trained
   check_prices: true                          # a target discounts only a fair price, and the rest of an ask counts in full; false = it discounts every price
-  as_trained: null                            # follow the card of the policy for what you have not set: role, objectives, interval, limits and reserve; limits only veto it, and the default provider takes over outside its training; null = for any trained policy that you name, except that provider
+  as_trained: null                            # follow the card of the policy for what you have not set: role, objectives, interval, limits and reserve; limits only veto it, and the default provider takes over outside its training; null = for any trained policy that you name, except ppo_node and ppo_provider_v4
   dry_run: false                              # release nothing, and report what the policy would have released
   min_running: null                           # engines of each model that are never released; with 0, a request may wait for a start; null = 1, or 0 with release_after_idle_s, and for the only engine of a provider unless you set its target
   min_attainment: 0.8                         # share of the last 50 requests in time, below which all engines start

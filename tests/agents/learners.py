@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 from fake_batch import FakeBatch
 
+from wwwserve.agents.export.export import Origin
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.training.algorithms.learners import learner_of
 from wwwserve.agents.training.algorithms.loop import Trained
 from wwwserve.agents.training.config.settings import LeagueSettings, Learner, MappoLearner, RecurrentLearner, SB3Learner

@@ -9,13 +9,13 @@ import pytest
 
 import wwwserve
 from tests.agents.stand_ins import advising
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
-from wwwserve.agents.evaluation.served import Deployment, play_served
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.evaluation.scoring import Seat, score
 from wwwserve.agents.policies.handover import was_trained_under_limits, why_no_handover
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.policies.supervisor import Supervisor
 from wwwserve.envs.config_files import with_overrides
-from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.limits import OwnerLimits
 from wwwserve.market import quotes
 from wwwserve.market.autoscaler import decide, handover, learned, make_or_buy, reserve
 from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, OFF, ON
@@ -97,12 +97,13 @@ def test_a_policy_that_learned_under_a_target_keeps_that_game(target, as_trained
 
 @pytest.mark.parametrize(("settings", "share"), [({}, 0.0), (SLOW_HARDWARE, pytest.approx(0.42, abs=0.06))])
 def test_an_evaluation_reports_who_decided(settings, share):
-    metrics = run_seeds(simulation(settings), wwwserve.load("ppo_router"), 2, 0).played["ppo_router"].metrics
+    metrics = score(simulation(settings), wwwserve.load("ppo_router"), 2, 0, record=True).evaluation.played["ppo_router"].metrics
     assert metrics["handed_over_share"].mean() == share
     assert 0.0 < metrics["overridden_share"].mean() < 1.0 - metrics["handed_over_share"].mean()
 
 
-def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_keep_their_policy():
+def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_keep_their_policy(monkeypatch):
+    monkeypatch.setattr("wwwserve.agents.policies.handover.OPEN_POLICY", "ppo_provider_v4")  # its price shows who decides
     policy = wwwserve.mix_policies(wwwserve.load("ppo_router"), {0: wwwserve.load("constant:4-1-4-4")}, 4)
     market, prices = make_batch(simulation(SLOW_HARDWARE), policy, 0, range(1), record=False), []
     play_episodes(market, policy, on_actions=lambda levels: prices.append(levels[0, :, 3].tolist()))
@@ -145,17 +146,17 @@ def test_a_lifted_limit_keeps_its_books_and_applies_from_a_handover_until_the_re
 @pytest.mark.parametrize(("as_trained", "make_or_buy"), [(True, False), (True, True), (False, None)])
 def test_under_equal_limits_the_rival_gains_exactly_nothing(as_trained, make_or_buy):
     market = simulation({"env.limits.as_trained": False})
-    owner = Deployment("owner", "tuned_pricing_rule", "fallback", as_trained, make_or_buy)
-    peers = owner.with_equal_limits("peers", "tuned_pricing_rule")
-    assert np.array_equal(play_served(market, owner, 2, 0, among=peers).rewards, play_served(market, peers, 2, 0).rewards)
+    owner = Seat("tuned_pricing_rule", {"reserve": "fallback", "as_trained": as_trained, "make_or_buy": make_or_buy}, "owner")
+    peers = owner.with_policy("tuned_pricing_rule")
+    assert np.array_equal(score(market, peers, 2, 0, own={0: owner}).rewards, score(market, peers, 2, 0).rewards)
 
 
 @pytest.mark.parametrize("limits", [(True, False), (False, True)])
 def test_among_an_owner_that_is_served_as_trained_each_peer_has_its_own_limits(monkeypatch, limits):
     market = simulation({"env.limits.as_trained": False})
-    rival = Deployment("rival", "tuned_pricing_rule", "fallback", *limits)
-    expected = play_served(market, rival, 2, 0).rewards
+    rival = Seat("tuned_pricing_rule", {"reserve": "fallback", "as_trained": limits[0], "make_or_buy": limits[1]})
+    expected = score(market, rival, 2, 0).rewards
     override = Supervisor.override
     monkeypatch.setattr(Supervisor, "override", lambda self, _rows, fields: override(self, slice(None), fields))
-    owner = replace(rival, as_trained=True, make_or_buy=not rival.make_or_buy)
-    assert np.array_equal(play_served(market, owner, 2, 0, among=rival).rewards, expected)
+    owner = rival.with_limits(as_trained=True, make_or_buy=not limits[1])
+    assert np.array_equal(score(market, rival, 2, 0, own={0: owner}).rewards, expected)

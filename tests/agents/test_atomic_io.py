@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from wwwserve.agents.atomic_io import write_results, write_whole
+from wwwserve.atomic_io import write_results, write_whole
 
 ROOT = Path(__file__).parents[2]
 WRITER = """
 import sys
 from pathlib import Path
-from wwwserve.agents.atomic_io import write_whole
+from wwwserve.atomic_io import write_whole
 for generation in range(1_000_000):
     write_whole(Path(sys.argv[1]), b"%09d" % generation * 100_000)
     print(generation, flush=True)

@@ -1,25 +1,26 @@
-"""The markets of preset=provider_v3."""
+"""The markets of preset=node."""
 
 import numpy as np
 import pytest
 
-from wwwserve.agents.policies.rules import within_mask
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.markets.shaped_reward import overcharge
+from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
+from wwwserve.limits import DEFAULT_NODE, OwnerLimits
 from wwwserve.market.observation import AT, PRICE_AT
 
 
 def run_of(*overrides):
-    return configure(RunConfig, ["preset=provider_v3", "agents.networks=2", *overrides])
+    return configure(RunConfig, ["preset=node", "agents.networks=2", *overrides])
 
 
 @pytest.mark.long
 def test_a_learner_meets_its_opponents_until_another_market_is_drawn():
-    settings = "opponent_share=1", "opponents=['constant:4-1-4-4']", "synthetic_share=1", "env_share=0"
-    settings += "short_share=1", "short_hours=0.1"
-    batch = run_of(*(f"drawn_markets.{one}" for one in settings)).training_batch(0, 1)
+    settings = "opponent_share=1", "synthetic_share=1", "env_share=0", "short_share=1", "short_hours=0.1"
+    batch = run_of(*(f"++drawn_markets.{one}" for one in settings)).training_batch(0, 1)
     first = batch.observations.copy()
     is_learner = first[..., AT.online] > 0
     assert first[is_learner][:, PRICE_AT.runway].max() < 0.95
@@ -54,12 +55,31 @@ def test_episodes_of_env_have_limits_and_count_money_at_face_value():
 @pytest.mark.filterwarnings("error::RuntimeWarning")
 @pytest.mark.parametrize("setting", ["env=waves", "env=paper/join", "env.reward.gpu_cost=0"])
 def test_episodes_of_env_need_no_opponents_and_allow_absent_providers_and_free_gpus(setting):
-    drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0", "env_opponents=[]"))
-    batch = run_of(setting, *drawn).training_batch(0, 1)
+    drawn = (f"drawn_markets.{one}" for one in ("env_share=1", "synthetic_share=0"))
+    batch = run_of(setting, *drawn, "agents.league=null").training_batch(0, 1)
     is_online = batch.observations[..., AT.online] > 0
     for _ in range(5):
         batch.step(within_mask(np.array([4, 1, 4, 4]), batch.masks.reshape(-1, 20)).reshape(2, -1, 4))
     assert np.isfinite(batch.rewards).all() and batch.rewards[is_online].any() and not batch.rewards[~is_online].any()
+
+
+@pytest.mark.long
+def test_the_league_seats_the_opponents_in_episodes_of_env():
+    league = "agents.league={networks:1,opponent_fraction:1,pool:['constant:4-1-4-4']}"
+    batch = run_of("drawn_markets.env_share=1", "drawn_markets.synthetic_share=0", league).training_batch(0, 1)
+    assert batch.observations[..., AT.online].sum(axis=1).tolist() == [1, 1]
+    for _ in range(10):
+        batch.step(within_mask(np.array([4, 1, 4, 0]), batch.masks.reshape(-1, 20)).reshape(2, -1, 4))
+    assert (batch.observations[:, 0, PRICE_AT.peers_markup] > batch.observations[:, 0, PRICE_AT.markup]).all()
+
+
+@pytest.mark.long
+def test_the_quote_is_searched_in_the_markets_and_under_the_limits_of_the_training():
+    run = run_of()
+    envs = [one.env for one in recipe_of(run).quote_simulations(run.quote_search)]
+    assert np.mean([env.name == "waves" for env in envs]) == pytest.approx(run.drawn_markets.env_share, abs=0.05)
+    assert {env.limits for env in envs} == {OwnerLimits().on_node(DEFAULT_NODE)}
+    assert {env.horizon_s for env in envs} == {2400} and all(env.size_estimator for env in envs)
 
 
 @pytest.mark.long
@@ -75,11 +95,13 @@ def test_an_opponent_with_fewer_price_levels_is_refused_by_its_key():
         ("drawn_markets.demand=missing.csv", "demand cannot be used: missing.csv"),
         ("drawn_markets.opponents=[hpa]", "opponents must be policies of single providers, got hpa"),
         ("drawn_markets.scenario=waves", "scenario must have limits.target_attainment"),
-        ("drawn_markets.env_share=1", "env_share and synthetic_share must add up to at most 1"),
+        ("drawn_markets.synthetic_share=1", "env_share and synthetic_share must add up to at most 1"),
         ("+env.reward.latency=1", "env.reward.latency does not work beside drawn_markets"),
         ("agents.warm_start=null agents.imitation.enabled=true", "imitation.enabled does not work beside drawn_markets"),
         ("agents.decision_interval_s=200", "decision_interval_s must divide 60"),
-        ("env=fleets market=open", "front_door does not work beside drawn_markets"),
+        ("env=fleets market=open ~env.limits agents.league=null", "front_door does not work beside drawn_markets"),
+        ("+agents.league.snapshots=2", "league.snapshots does not work beside drawn_markets"),
+        ("+drawn_markets.env_opponents=[cartel]", "env_opponents does not work beside agents.league"),
         ("mixture=[waves-chat]", "mixture does not work beside drawn_markets"),
     ],
 )

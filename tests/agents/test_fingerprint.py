@@ -55,7 +55,7 @@ def test_a_named_scenario_counts_by_its_settings():
     assert len(digests) == 2
 
 
-@pytest.mark.parametrize("source", ["autoscaler/reserve.py", "policies/autoscalers.py", "reserve_model.py", "days/splits.yaml"])
+@pytest.mark.parametrize("source", ["autoscaler/reserve.py", "baselines/autoscalers.py", "reserve_model.py", "days/splits.yaml"])
 def test_our_source_counts(source, monkeypatch):
     before = fingerprint()
     read = Path.read_bytes

@@ -12,8 +12,8 @@ from learners import LEAGUE, MAPPO, ROWS, Notes, same, train, weights
 from stable_baselines3 import PPO
 
 from wwwserve import ProviderEnv, ProviderVecEnv, RunConfig, Simulation, configure, export, load, scenario, terms
-from wwwserve.agents.policies.autoscalers import TunedPricingRule
-from wwwserve.agents.policies.rules import specialist, within_mask
+from wwwserve.agents.baselines.autoscalers import TunedPricingRule
+from wwwserve.agents.baselines.rules import specialist, within_mask
 from wwwserve.agents.training.algorithms.imitation import imitate
 from wwwserve.agents.training.algorithms.league import NOBODY, League
 from wwwserve.agents.training.algorithms.learners import learner_of

@@ -9,8 +9,8 @@ import yaml
 from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.torch_layers import MlpExtractor
 
-from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, train
@@ -74,7 +74,7 @@ def test_the_unshaped_welfare_is_reported_beside_that_of_a_reward_function(marke
     metrics = []
     for function in ("null", f"{__name__}:attained"):
         run = configure(RunConfig, ["env=tiny", f"market={market}", f"env.reward.function={function}"])
-        evaluation = run_seeds(run, load("specialist"), 2, 0)
+        evaluation = score(run, load("specialist"), 2, 0, record=True).evaluation
         show(ResultsTable(evaluation))
         assert ("unshaped" in capsys.readouterr().out) == (function != "null")
         metrics.append(evaluation.played["specialist"].metrics)

@@ -1,51 +1,32 @@
-"""How far learning is, in a terminal and elsewhere."""
+"""How far a job is, in a terminal and in a log."""
 
-import io
+import re
+import sys
 
 from wwwserve.agents.progress import LearningProgress, progress_bar
 
 
-def test_progress_without_a_terminal_is_the_first_and_the_last_line() -> None:
-    stream = io.StringIO()
-    with LearningProgress("ppo", 0, 3000, stream) as progress:
+def test_a_log_gets_the_first_and_the_last_iteration(capsys):
+    with LearningProgress("ppo", 0, 1_000_000) as progress:
+        progress.expect(3000)
         for done in (1000, 2000, 3000):
             progress.show(done, 500.0, 0.25)
-    lines = stream.getvalue().splitlines()
-    assert lines[0] == "ppo: 1,000 of 3,000 agent-steps  500 agent-steps/s  reward +0.2500  0:00:04 left"
-    assert len(lines) == 2 and lines[1].startswith("ppo: 3,000 of 3,000")
+    first, last = capsys.readouterr().err.splitlines()
+    assert first.startswith("ppo: 1,000 of 3,000 agent-steps  500 agent-steps/s  reward +0.2500")
+    assert last.startswith("ppo: 3,000 of 3,000") and last.endswith("0:00:00 left")
 
 
-def test_progress_in_a_terminal_is_a_bar_with_rate_and_time_left() -> None:
-    class Terminal(io.StringIO):
-        def isatty(self) -> bool:
-            return True
-
-    stream = Terminal()
-    with LearningProgress("ppo", 0, 3000, stream) as progress:
+def test_a_terminal_gets_a_bar(capsys, monkeypatch):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    monkeypatch.setattr("wwwserve.agents.progress.parent_process", lambda: None)
+    monkeypatch.setenv("COLUMNS", "120")
+    with LearningProgress("ppo", 0, 3000) as progress:
         progress.show(1500, 500.0, 0.25)
-    assert "50%" in stream.getvalue() and "1500/3000" in stream.getvalue()
+    assert re.search("━.*1,500 of 3,000", capsys.readouterr().err)
 
 
-def test_the_time_left_follows_a_total_that_a_time_limit_has_lowered() -> None:
-    stream = io.StringIO()
-    with LearningProgress("ppo", 0, 1_000_000, stream) as progress:
-        progress.expect(700)
-        progress.show(100, 10.0, 0.0)
-    assert "100 of 700" in stream.getvalue() and "0:01:00 left" in stream.getvalue()
-
-
-def test_the_time_left_follows_the_mean_rate_since_the_resume(monkeypatch):
+def test_a_long_job_logs_its_share_under_a_name_that_stays_text(monkeypatch, capsys):
     monkeypatch.setattr("wwwserve.agents.progress.LINE_EVERY_S", 0.0)
-    stream = io.StringIO()
-    with LearningProgress("ppo", 5000, 7000, stream) as progress:
-        progress.show(5900, 100.0, 0.0)
-        progress.show(6000, 5.0, 0.0)
-    assert stream.getvalue().endswith("0:00:29 left\n")
-
-
-def test_a_long_step_prints_its_share_without_a_terminal(monkeypatch, capsys) -> None:
-    monkeypatch.setattr("wwwserve.agents.progress.LINE_EVERY_S", 0.0)
-    with progress_bar("evaluate", 4) as advance:
+    with progress_bar("[bold]mine", 4) as advance:
         advance(3)
-        advance()
-    assert capsys.readouterr().err == "evaluate: 75%\n"
+    assert re.fullmatch(r"\[bold\]mine: 75% \S+ left\n", capsys.readouterr().err)

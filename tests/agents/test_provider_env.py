@@ -1,5 +1,7 @@
 """One provider among others is an environment of Gymnasium's, for the usual learners of single agents."""
 
+import threading
+
 import gymnasium
 import numpy as np
 import pytest
@@ -7,11 +9,12 @@ import torch
 from gymnasium.utils.env_checker import check_env
 from stable_baselines3 import PPO
 from stable_baselines3.common.env_checker import check_env as check_for_sb3
+from stable_baselines3.common.vec_env import DummyVecEnv
 
 import wwwserve
 from wwwserve import ProviderEnv, export
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.rules import within_mask
 
 
 def test_it_is_what_gymnasium_and_stable_baselines_expect() -> None:
@@ -88,13 +91,12 @@ def test_new_others_play_from_the_next_episode_on():
 
 
 @pytest.mark.parametrize("others", ["central", "./not_yet_exported", None])
-def test_others_that_cannot_play_get_a_warning_and_fail_only_at_the_next_seed(others):
+def test_others_that_cannot_play_are_refused(others):
     env = gymnasium.make("wwwserve/provider-v0", scenario="tiny", others="random").unwrapped
-    with pytest.warns(UserWarning, match="former others play"):
+    with pytest.raises(wwwserve.PolicyError):
         env.others = others
-    env.reset()
-    with pytest.raises((ValueError, TypeError)):
-        env.reset(seed=0)
+    env.reset(seed=0)
+    assert env.others == "random"
 
 
 class Counter:
@@ -108,17 +110,29 @@ class Counter:
         return within_mask(np.tile([4, 1, 4, 2], (len(mask), 1)), mask)
 
 
-def test_an_object_plays_one_episode_at_a_time_and_other_environments_get_a_copy(caplog):
+@pytest.mark.parametrize("has_lock", [False, True])
+def test_an_object_plays_one_episode_at_a_time_and_other_environments_get_a_copy(has_lock):
     others = Counter()
+    others.lock = has_lock and threading.Lock()
     envs = [ProviderEnv("tiny", market="open", others=others, max_cycles=3) for _ in range(2)]
     for seed, env in enumerate(envs):
         env.reset(seed=seed)
     for env in envs * 2:
         env.step(np.array([4, 1, 4, 2]))
-    assert others.steps == 2 and "is copied for each episode" in caplog.text
+    assert others.steps == 2
     envs[0].close()
     envs[1].reset()
     assert others.steps == 0
+
+
+@pytest.mark.parametrize("hold", [lambda model: model, lambda model: {"ask": model.predict}, lambda model: [model.env]])
+def test_a_copy_of_an_opponent_shares_the_trainer_and_its_environments(hold):
+    others = Counter()
+    env = DummyVecEnv([lambda: ProviderEnv("tiny", others=others)] * 2)
+    others.lock, others.held, others.memory = threading.Lock(), hold(PPO("MlpPolicy", env)), [0]
+    env.reset()
+    twin = env.envs[1]._rivals.policy
+    assert twin.held == others.held and twin.memory is not others.memory
 
 
 @pytest.mark.long

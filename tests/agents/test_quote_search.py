@@ -2,13 +2,12 @@
 
 import pickle
 import shutil
-from dataclasses import asdict, replace
+from dataclasses import replace
 from unittest.mock import Mock
 
 import numpy as np
 import pytest
 import torch
-import yaml
 
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import folder_of, read_card, total_steps
@@ -21,12 +20,6 @@ from wwwserve.agents.training.learning import _steps_before, export_policy, lear
 from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.agents.training.reporting.tracking import NoTracker
 from wwwserve.agents.training.run import RunConfig
-from wwwserve.agents.training.stored.former_defaults import (
-    FORMER_DEFAULTS,
-    began_with_former_defaults,
-    with_former_defaults,
-    without_new_defaults,
-)
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
@@ -82,8 +75,8 @@ def learned_quote(folder, tracker, *overrides, resumed=None):
 @pytest.fixture
 def validation(monkeypatch, without_figures):
     """The welfare with the formula is 0, and that with a learned quote is `gain`."""
-    welfare = Mock(gain=1.0, side_effect=lambda _, policy, *__: np.full(2, welfare.gain * any(policy.quote.weights)))
-    monkeypatch.setattr(quote_stage, "welfare_by_episode", welfare)
+    welfare = Mock(gain=1.0, side_effect=lambda _, policy, *__: Mock(welfare=np.full(2, welfare.gain * any(policy.quote.weights))))
+    monkeypatch.setattr(quote_stage, "score", welfare)
     return welfare
 
 
@@ -126,14 +119,6 @@ def test_cooperating_traders_do_not_set_prices_unless_asked_to(overrides, heads)
     assert configure(RunConfig, ["agents.peer_weight=0.6", *overrides]).agents.heads == heads
 
 
-@pytest.mark.parametrize("overrides", [[], ["agents.peer_weight=0.6"], ["preset=finetune"]])
-@pytest.mark.long
-def test_a_run_that_began_without_a_quote_search_continues_with_its_defaults(overrides, tmp_path):
-    former = configure(RunConfig, [*FORMER_DEFAULTS, *overrides])
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(former)))
-    assert with_former_defaults(configure(RunConfig, overrides), tmp_path) == former
-
-
 @pytest.fixture(scope="module")
 def cooperative():
     return configure(RunConfig, ["env=tiny", "agents.peer_weight=0.6"])
@@ -143,9 +128,9 @@ def cooperative():
     ("changes", "share", "heads"),
     [
         ({"independent": True, "peer_weight": 0.0}, 0, None),
-        ({"peer_weight": 0.0}, 1, None),
+        ({"peer_weight": 0.0}, 0.275, None),
         ({"fixed_levels": {"forward": 0}}, 1, ("accept", "commit")),
-        ({"peer_weight": 0.0, "heads": ("accept", "forward", "commit")}, 1, ("accept", "forward", "commit")),
+        ({"peer_weight": 0.0, "heads": ("accept", "forward")}, 0.275, ("accept", "forward")),
     ],
 )
 def test_defaults_yield_to_what_a_program_replaces(cooperative, changes, share, heads):
@@ -156,21 +141,8 @@ def test_defaults_yield_to_what_a_program_replaces(cooperative, changes, share, 
 
 def test_a_search_that_was_asked_for_does_not_yield():
     run = configure(RunConfig, ["env=tiny", "quote_search.share=1"])
-    assert without_new_defaults(run) == run
     with pytest.raises(ValueError, match="quote_search.share"):
         replace(run, agents=replace(run.agents, independent=True))
-
-
-@pytest.mark.parametrize(("share", "is_former"), [("${learns_quote:1,null}", True), (0, False)])
-def test_a_sweep_has_former_defaults_only_if_its_command_did_not_set_them(cooperative, tmp_path, share, is_former):
-    stored = asdict(without_new_defaults(cooperative))
-    (tmp_path / ".hydra").mkdir()
-    (tmp_path / ".hydra/config.yaml").write_text(yaml.safe_dump(stored | {"quote_search": {"share": share}}))
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump(stored))
-    assert began_with_former_defaults([tmp_path]) == is_former
-    del stored["agents"]["activation"], stored["env"]
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump(stored))
-    assert began_with_former_defaults([tmp_path])
 
 
 @pytest.mark.long

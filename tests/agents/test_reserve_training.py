@@ -18,6 +18,7 @@ def test_an_owner_trains_and_exports_a_reserve_on_their_own_counts(tmp_path, cap
     counts = tmp_path / "counts.csv"
     counts.write_text("t_s,requests\n" + "".join(f"{60 * minute},{50 + minute}\n" for minute in range(30)))
     settings = [f"agents.demand={counts}", "agents.markets=2", "agents.steps=700", "eval_seeds=2", f"output={tmp_path / 'out'}"]
+    settings.append("agents.demand_format.values=counts")  # a steady rise could be a counter
     result = train(configure(RunConfig, ["preset=reserve", "tracking=none", *settings]), tmp_path / "run")
     assert result.policy == tmp_path / "out" / "ppo_reserve"
     assert load_reserve("reserve", str(result.policy)).layers[-1][-1].all()  # its bias began at 0

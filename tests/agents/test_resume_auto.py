@@ -35,7 +35,7 @@ class Killed(BaseException):
 def open_tracker(tmp_path, monkeypatch, without_figures):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", ["train.py"])
-    monkeypatch.setattr("wwwserve.agents.training.reporting.assessment.advise_reserve", Mock(return_value=([], None)))
+    monkeypatch.setattr("wwwserve.agents.training.reporting.assessment.advise_reserve", Mock(return_value=({}, None, {}, [])))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:
         yield opener

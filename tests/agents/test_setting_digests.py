@@ -7,7 +7,7 @@ import pytest
 
 from wwwserve.agents.fingerprint import fingerprint
 from wwwserve.agents.training.stored.run_state import auto_folder
-from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.limits import OwnerLimits
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ import os
 import re
 import sys
 from contextlib import contextmanager
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -21,8 +21,8 @@ from wwwserve.agents.training.stored import run_state
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.stored_run import StoredRun
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand import recorded, trace_lengths, traces
+from wwwserve.errors import warn_once
 from wwwserve.packages import version
 
 pytestmark = pytest.mark.e2e
@@ -139,6 +139,8 @@ def store_as(release, folder):
     if release != "0.13.0":
         config.write_text(re.sub(r" *size_estimator: .*\n", "", config.read_text()))
         record.write_text(json.dumps({key: value for key, value in read_yaml(record).items() if "read_with" not in key}))
+    if release == "0.12.0" and (folder / ".hydra").exists():
+        (folder / ".hydra/config.yaml").write_text("quote_search:\n  share: ${learns_quote:1,null}")
     if release == "0.10.0":
         record.unlink()
     if release in {"0.10.0", "0.11.0"}:
@@ -240,10 +242,12 @@ def test_a_damaged_stamp_is_refused_with_a_way_out():
 
 def test_a_run_of_0_11_0_keeps_its_steady_counter(runs):
     Path("log.csv").write_text("t_s,total_requests\n" + "".join(f"{60 * minute},{30 * minute}\n" for minute in range(1440)))
-    run = configure(RunConfig, "env=recorded env.recorded.source=log.csv tracking=none agents=always_on resume=auto".split())
-    train(run, Path("job"))
+    line = "env=recorded env.recorded.source=log.csv tracking=none agents=always_on resume=auto hydra.run.dir=job".split()
+    train(configure(RunConfig, [*line, "env.recorded.values=counts"]), Path("job"))
+    config = Path("job/config.yaml")
+    config.write_text(config.read_text().replace("values: counts", "values: null"))
     store_as("0.11.0", Path("job"))
-    train(replace(run, eval_seeds=3), Path("job"))
+    train(configure(RunConfig, [*line, "eval_seeds=3"]), Path("job"))
     assert [recorded.own_table("log.csv", one.env.recorded.format).counts.max() for one in runs] == [30 * 1439, 30]
 
 
@@ -260,12 +264,12 @@ def test_an_unset_format_changes_no_digest_of_a_benchmark_entry():
     assert without_unused({"lengths": {"log": None, "format": None}}) == {"lengths": {"log": None}}
 
 
-@pytest.mark.parametrize("release", ["0.12.0", "today"])
-def test_a_resumed_run_warns_if_its_mixture_is_read_otherwise(release, caplog):
+def test_resume_auto_refuses_a_mixture_that_is_now_read_otherwise():
     Path("log.csv").write_text(ODD_TRACE)
     Path("other.yaml").write_text(yaml.safe_dump(asdict(configure(RunConfig, TRACE_LINE).env)))
-    line = "env=trace-azure mixture=[other.yaml] tracking=none resume=auto hydra.run.dir=job".split()
-    cli.main(line)
-    store_as(release, Path("job"))
-    train(configure(RunConfig, [*line[:-1], "eval_seeds=3"]), Path("job"))
-    assert ("trace_format.format=0.12.0 in other.yaml" in caplog.text) == (release == "0.12.0")
+    run = configure(RunConfig, "env=trace-azure mixture=[other.yaml] tracking=none resume=auto".split())
+    for _ in range(2):
+        train(run, Path("job"))
+    store_as("0.12.0", Path("job"))
+    with pytest.raises(ConfigError, match="trace_format.format=0.12.0 in other.yaml"):
+        train(run, Path("job"))

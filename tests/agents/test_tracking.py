@@ -1,6 +1,7 @@
 """Trackers write what they are given, into the run's folder and nowhere else, and never ask a question."""
 
 import csv
+import json
 import os
 import subprocess
 import sys
@@ -8,13 +9,14 @@ import tempfile
 import textwrap
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 from tracked_run import RUN, use
 
 from wwwserve.agents import git_info
 from wwwserve.agents.git_info import Source, source
-from wwwserve.agents.training.config.settings import LocalTracking, Tracking
+from wwwserve.agents.training.config.settings import LocalTracking, Tracking, Wandb
 from wwwserve.agents.training.reporting.tracking import MetricsFile, open_tracker
 from wwwserve.conf import ConfigError
 
@@ -261,3 +263,30 @@ def test_metrics_continue_after_the_last_whole_line_of_a_killed_run(tmp_path: Pa
     file.write_text(left)
     MetricsFile(file).log({"a": 4}, 3)
     assert file.read_text().split() == ["agent_steps,a", *kept, "3,4"]
+
+
+LOG = {"log": None, "stored": {"name": "calls.csv", "prompt_quantiles": [31337.5], "output_quantiles": [31337.5]}}
+
+
+@pytest.mark.parametrize(
+    ("env", "is_own"),
+    [
+        ({"recorded": {"source": "bundled"}, "providers": [{"demand": {"trace": "azure-conversation"}}]}, False),
+        ({"recorded": {"source": "counts.csv"}}, True),
+        ({"providers": [{"demand": {"trace": "calls.csv"}}]}, True),
+        ({"workloads": {"chat": {"lengths": LOG}}}, True),
+    ],
+)
+def test_wandb_gets_nothing_that_was_read_from_a_users_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, env, is_own) -> None:
+    from wwwserve.agents.training.reporting import tracking_wandb
+
+    monkeypatch.setattr(tracking_wandb, "wandb", wandb := MagicMock())
+    monkeypatch.setattr(tracking_wandb, "start_run", start := MagicMock())
+    monkeypatch.setattr(tracking_wandb, "finish_run", MagicMock())
+    start.return_value.dir = str(tmp_path / "wandb" / "files")
+    (tmp_path / "policy").mkdir()
+    (tmp_path / "policy" / "card.yaml").write_text(json.dumps({"config": {"env": env}}))
+    use(open_tracker(Wandb("wandb", None, None, "offline", None, []), tmp_path, replace(RUN, config={"env": env})), tmp_path)
+    assert wandb.Image.called != is_own and wandb.Table.called
+    uploads = [Path(call.args[0]) for call in wandb.Artifact().add_file.mock_calls + start.return_value.save.mock_calls]
+    assert "31337" not in str([start.call_args, *map(Path.read_text, uploads)])

@@ -10,10 +10,10 @@ from wwwserve import ConfigError, RunConfig, configure, load_trained, train
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.config.run_config import announce_test_days
 from wwwserve.conf import FOLDER, read_yaml
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 from wwwserve.reserve_model import load_reserve
 
-TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorials" / "algorithm.md"
+TUTORIAL = Path(__file__).parents[2] / "docs" / "algorithm.md"
 SMALL = "agents.networks=2 agents.schedule=constant curve_seeds=0"
 CLONE = "agents.imitation.epochs=1 agents.imitation.episodes=1"
 RUNS = {
@@ -22,14 +22,15 @@ RUNS = {
     "tutorial": f"agents=mappo env=tiny {SMALL}",
     "quote_search": f"market=quotes env=tiny quote_search.share=2 quote_search.pairs=2 {SMALL} {CLONE}",
     "ppo_fleet": f"agents=ppo_fleet env=fleets {SMALL} {CLONE}",
+    "node": f"preset=node drawn_markets.demand=counts.csv {SMALL}",
     "provider": f"preset=provider mixture=[drawn-long-limits] {SMALL} {CLONE}",
     "provider_v3": f"preset=provider_v3 drawn_markets.demand=counts.csv {SMALL}",
     "provider_v4": f"preset=provider_v4 drawn_markets.demand=counts.csv {SMALL}",
     "finetune": f"preset=finetune env=tiny finetune.validation_episodes=2 {SMALL}",
     "reserve": "preset=reserve agents=ppo_reserve agents.demand=counts.csv agents.markets=1",
 }
-REPEATS = {"maskable_ppo", "independent", "provider_v3"}
-"""Runs that `finetune`, test_independent.py and `provider_v4` cover."""
+REPEATS = {"maskable_ppo", "independent", "provider_v3", "provider_v4"}
+"""Runs that `finetune`, test_independent.py and `node` cover."""
 CHANGES = [
     "seed=1",
     "agents.learning_rate=0.01",
@@ -37,7 +38,7 @@ CHANGES = [
     "env.limits.target_attainment=0.9 env.limits.min_running=1",
     "market.initial_credit=20",
     "mixture=[drawn-long]",
-    "drawn_markets.gpu_weight=3",
+    "drawn_markets.gpu_weight=7",
 ]
 
 

@@ -118,7 +118,7 @@ def test_the_default_search_of_a_release_continues(tmp_path, monkeypatch, capsys
     assert [(run.market.payment, run.agents.peer_weight) for run in runs.asked] == [(payment, peer_weight)]
     assert not runs.asked[0].quote_search.share, "its earlier trials did not learn the quote"
     assert tune.main(["trials=3", f"resume={folder}", "space={agents.peer_weight: {low: 0.2, high: 0.8}}"]) == 0
-    assert runs.asked[1].agents.heads is None, "and they learned every head"
+    assert runs.asked[1].market.payment == payment
     assert tune.main(["trials=1", "seed=1"]) == 0
     assert f"resume={folder}" in capsys.readouterr().err, "a search with other settings names the earlier one"
 

@@ -111,7 +111,7 @@ def test_a_report_stages_its_tables_in_its_folder(server, tmp_path):
 def test_runs_of_a_sweep_are_named_by_what_differs(server, monkeypatch, overrides, names):
     monkeypatch.setattr(sys, "argv", ["train"])
     monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", lambda *_: SimpleNamespace(score=0.0))
-    monkeypatch.setattr("wwwserve.agents.evaluation.results.sweep_table", lambda _: "")
+    monkeypatch.setattr("wwwserve.agents.evaluation.sweep.report_sweep", lambda _: "")
     cli.main(["-m", "env=tiny", *overrides.split()])
     assert list(server.names.values()) == names
 

@@ -8,10 +8,10 @@ import pytest
 import torch
 from learners import MAPPO, ORIGIN, train
 
-from wwwserve.agents.policies.export import export
+from wwwserve.agents.export.export import export
+from wwwserve.agents.export.selection_layers import PartlyFixedHeads
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.agents.policies.selection_layers import PartlyFixedHeads
 from wwwserve.agents.training.algorithms.loop import read_checkpoint
 from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.agents.training.algorithms.warm_start import put_start

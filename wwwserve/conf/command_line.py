@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from wwwserve.conf import FOLDER, Layers, load, names, parse_value, read_yaml
 from wwwserve.conf.unused import warn_of_unused
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 from wwwserve.games import game_of
 
 T = TypeVar("T")
@@ -22,7 +22,7 @@ FIRST = {
 }
 """The options that --help lists first in their group. The others follow in alphabetical order."""
 LEGACY = {group: " ".join(path.stem for path in (FOLDER / group).glob("*/[!_]*.yaml")) for group in ("env", "market")}
-"""The options in subfolders, which docs/scenarios.md and docs/paper.md describe. --help lists only their names, at its end."""
+"""The options in subfolders, which docs/scenarios.md and docs/market.md describe. --help lists only their names, at its end."""
 
 
 def read_settings(kind: type[T], overrides: Sequence[str], config: str, defaults: Mapping[str, Any] | None = None) -> T:
@@ -96,7 +96,7 @@ def parser(command: str, about: str, examples: Mapping[str, str], config: str = 
     lines += ["", f"conf/{config}.yaml:", (FOLDER / f"{config}.yaml").read_text(encoding="utf-8")]
     legacy = [_wrapped(f"{group}:", legacy_names(group)) for group in groups if group in LEGACY]
     if legacy:
-        lines += ["options for training mixtures and published experiments (docs/scenarios.md, docs/paper.md):", *legacy]
+        lines += ["options for training mixtures and published experiments (docs/scenarios.md, docs/market.md):", *legacy]
     made = _Parser(prog=command, description=about, epilog="\n".join(lines), formatter_class=argparse.RawDescriptionHelpFormatter)
     made.add_argument("overrides", nargs="*", metavar="GROUP=OPTION | GROUP=FILE.yaml | KEY=VALUE")
     return made

@@ -21,121 +21,21 @@ from omegaconf import DictConfig, OmegaConf
 from omegaconf.basecontainer import BaseContainer
 from omegaconf.errors import OmegaConfBaseException
 
-from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest, validate
+from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, flatten, load, suggest, validate
 from wwwserve.conf.command_line import changed_terms, overrides_for_terms
 from wwwserve.conf.files import find_file, locate, parse_yaml, scenario_for
-from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
 from wwwserve.conf.stored_lengths import continued_run, continuing, restore_lengths
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.unused import warn_of_unused
-from wwwserve.conf.validation import NONE, warn_once
+from wwwserve.errors import warn_once
 from wwwserve.games import OPEN, default_game
 
 T = TypeVar("T")
 _LOCK = threading.RLock()
 """Hydra keeps its state, and the caches of its parsers, once for all threads."""
 register_subfolders()
-OmegaConf.register_new_resolver("new_folder", lambda *words: str(new_folder(*words)), use_cache=True, replace=True)
-OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+", "_", text.replace("++", ""))[:100], replace=True)
-OmegaConf.register_new_resolver(  # ${elastic:A,B} is A in an elastic market, and B in others
-    "elastic", lambda new, old, *, _root_: new if _is_elastic(_root_) else old, replace=True
-)
-OmegaConf.register_new_resolver(  # ${recorded:A,B} is A under recorded demand, and B otherwise
-    "recorded", lambda days, other, *, _root_: days if OmegaConf.select(_root_, "env.recorded") else other, replace=True
-)
-
-
-def _is_elastic(values: DictConfig) -> bool:
-    return OmegaConf.select(values, "market.elastic") in {1, "1"}
-
-
-def _providers_trade(values: DictConfig) -> bool:
-    """Whether one shared policy learns in `env` to trade with its peers at its own prices."""
-    others = "env.buyers", "env.front_door", "drawn_markets", "agents.independent"
-    return bool(OmegaConf.select(values, "market.payment")) and not any(OmegaConf.select(values, key) for key in others)
-
-
-def _is_zero(values: DictConfig, key: str) -> bool:
-    return OmegaConf.select(values, key) in (0, "0", "0.0", None, NONE)
-
-
-def _select_by_goal(*values: Any, _root_: DictConfig) -> Any:
-    """Resolve ${goal:{selfish:A, cooperative:B, legacy:C}}, or its short form ${goal:A,B,C}."""
-    by_goal = values[0] if len(values) == 1 else dict(zip(("selfish", "cooperative", "legacy"), values, strict=False))
-    if not _is_elastic(_root_):
-        return by_goal["legacy"]
-    return by_goal["selfish" if _is_zero(_root_, "agents.peer_weight") else "cooperative"]
-
-
-def _learns_quote(values: DictConfig) -> bool:
-    searches = OmegaConf.select(values, "agents.name") in {"ppo", "maskable_ppo", "exported"}
-    return _is_elastic(values) and _providers_trade(values) and searches
-
-
-def _trains_among_rivals(values: DictConfig) -> bool:
-    """Whether selfish PPO learns from scratch to trade in one scenario of generated demand."""
-    others = "env.recorded", "mixture", "finetune", "agents.warm_start"
-    is_selfish = _is_zero(values, "agents.peer_weight") and _is_zero(values, "env.reward.team_share")
-    is_ppo = OmegaConf.select(values, "agents.name") != "exported" and _learns_quote(values)
-    return is_ppo and is_selfish and not any(OmegaConf.select(values, key) not in (None, NONE, [], "") for key in others)
-
-
-def _select_node_limits(*, _root_: DictConfig) -> str:
-    """Resolve ${node_limits:}. A scenario's own limits apply to all markets."""
-    has_limits = OmegaConf.select(_root_, "env.limits.as_trained") or not _is_zero(_root_, "env.limits.target_attainment")
-    return "half" if _trains_among_rivals(_root_) and not has_limits else "never"
-
-
-def _select_heads(*, _root_: DictConfig) -> list[str] | None:
-    """Resolve ${learned_heads:}. Cooperating sellers that set their prices form a cartel."""
-    cooperates = _providers_trade(_root_) and not _is_zero(_root_, "agents.peer_weight")
-    fixed = OmegaConf.select(_root_, "agents.fixed_levels") or ()
-    if not cooperates or "price" in fixed:
-        return None
-    return [head for head in ("accept", "forward", "commit") if head not in fixed] or None
-
-
-def derived_defaults(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return by key what the resolvers of _DERIVED give beside these settings: a value, or whether the default applies."""
-    values = OmegaConf.create(dict(settings))
-    heads = _select_heads(_root_=values)
-    return {
-        **dict.fromkeys(("agents.steps", "agents.ent_coef", "agents.league"), _trains_among_rivals(values)),
-        "agents.node_limits": _select_node_limits(_root_=values) != "never",
-        "quote_search.share": 1.0 if _learns_quote(values) else None,
-        "agents.heads": tuple(heads) if heads else None,
-    }
-
-
-_DERIVED = {
-    **dict.fromkeys(("agents.steps", "agents.ent_coef", "agents.league"), ("${among_rivals:", _trains_among_rivals)),
-    "agents.node_limits": ("${node_limits:}", lambda values: values.agents.node_limits != "never"),
-    "quote_search.share": ("${learns_quote:1,null}", lambda values: values.quote_search.share),
-    "agents.heads": ("${learned_heads:}", lambda values: values.agents.heads),
-}
-"""By key, the text of a default that follows from other settings, and whether it applies."""
-
-
-def derived_keys(values: DictConfig) -> list[str]:
-    """Return the keys that nobody has set, and to which those resolvers give a value."""
-    written = OmegaConf.to_container(values)
-    assert isinstance(written, dict)
-    keys = []
-    for key, (text, applies) in _DERIVED.items():
-        group, name = key.split(".")
-        if isinstance(written.get(group), dict) and text in str(written[group].get(name)) and applies(values):
-            keys.append(key)
-    return keys
-
-
-OmegaConf.register_new_resolver(
-    "among_rivals", lambda yes, no, *, _root_: yes if _trains_among_rivals(_root_) else no, replace=True
-)
-OmegaConf.register_new_resolver("node_limits", _select_node_limits, replace=True)
-OmegaConf.register_new_resolver("learned_heads", _select_heads, replace=True)
-OmegaConf.register_new_resolver("learns_quote", lambda yes, no, *, _root_: yes if _learns_quote(_root_) else no, replace=True)
-OmegaConf.register_new_resolver("goal", _select_by_goal, replace=True)
+_TRAINING_GROUPS = "env", "market", "agents", "preset"
 
 
 def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
@@ -190,15 +90,24 @@ def _hydra() -> Iterator[None]:
         register_subfolders()  # a launcher resets the plugins of its workers
         version, around, job = VersionBase.instance(), GlobalHydra.instance(), JobRuntime()
         before = version.version_base, around.hydra, job.conf.name
-        resolvers = BaseContainer._resolvers  # noqa: SLF001 - OmegaConf has no public way to read them
-        own_resolvers = dict(resolvers)  # Hydra replaces a program's own ${now:}
         around.hydra = None
         try:
-            hydra.initialize_config_dir(str(FOLDER), version_base="1.3")
-            yield
+            with keeping_resolvers():
+                hydra.initialize_config_dir(str(FOLDER), version_base="1.3")
+                yield
         finally:
             version.version_base, around.hydra, job.conf.name = before
-            resolvers.update(own_resolvers)
+
+
+@contextmanager
+def keeping_resolvers() -> Iterator[None]:
+    """Restore a program's own resolvers at the end. Hydra replaces some, such as ${now:}."""
+    resolvers = BaseContainer._resolvers  # noqa: SLF001 - OmegaConf has no public way to read them
+    own = dict(resolvers)
+    try:
+        yield
+    finally:
+        resolvers.update(own)
 
 
 def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = "config") -> T:
@@ -207,6 +116,35 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     hydra_config   Hydra's own part of it, which knows where the values come from
     errors         ConfigError
     """
+    settings = _checked(kind, deepcopy(values), hydra_config, config)
+    if hasattr(settings, "note_given"):
+        settings.note_given(training_choices(hydra_config.runtime.choices), given_keys(hydra_config.overrides.task))
+    return settings
+
+
+def training_choices(choices: Mapping[str, str | None]) -> dict[str, str]:
+    """Keep those of Hydra's choices on which a training depends. A user's file is known by its name, wherever it lies."""
+    return {group: Path(name).name for group in _TRAINING_GROUPS if (name := choices.get(group))}
+
+
+def given_keys(overrides: Sequence[str]) -> set[str]:
+    """Return the keys that overrides set. A user's file stands for its whole group, and a user's preset for its keys."""
+    keys: set[str] = set()
+    for key, value in values_of(_as_written(overrides)).items():
+        is_own_file = str(value).lower().endswith(YAML)
+        if key == "preset" and is_own_file and Path(value).is_file():
+            keys.update(name for name, _ in flatten(load(key, value)[0]))
+        elif key not in _TRAINING_GROUPS or is_own_file:
+            keys.add(key)
+    return keys
+
+
+def _as_written(overrides: Sequence[str]) -> list[str]:
+    """Hydra's list of overrides would resolve their ${...}."""
+    return list(map(str, OmegaConf.to_container(overrides) or ())) if OmegaConf.is_config(overrides) else list(overrides)
+
+
+def _checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str) -> T:
     overrides = hydra_config.overrides.task
     try:
         resumed = continued_run() or _resumed_folder(values, hydra_config)
@@ -214,11 +152,13 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
             with nullcontext() if continued_run() else continuing(resumed):  # `overrides` lack the run's folder
                 return configure(kind, [*as_overrides(market), *overrides], config)
         chosen = hydra_config.runtime.choices.get("env")
-        if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
+        if (meant := scenario_for(chosen, OmegaConf.select(values, "market.elastic") in {1, "1"})) != chosen:
             others = [word for word in overrides if not word.startswith("env=")]
             settings = configure_as_given(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
             warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario where GPUs cost money")
             return settings
+        fill_defaults = getattr(kind, "fill_defaults", None)
+        filled = fill_defaults(values) if fill_defaults else None
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise _unresolved(error, _layers(values, hydra_config, config)) from None
@@ -227,8 +167,8 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     if resumed and restore_readers:
         restore_readers(plain, resumed)
     settings = validate(kind, plain, _layers(values, hydra_config, config).locate)
-    if hasattr(settings, "note_defaults"):
-        settings.note_defaults(derived_keys(values))
+    if filled and hasattr(settings, "note_defaults"):
+        settings.note_defaults(*filled)
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())
     return settings
@@ -263,7 +203,7 @@ def _layers(values: DictConfig, hydra_config: Any, config: str) -> Layers:
     for group, choice in hydra_config.runtime.choices.items():
         if choice is not None:
             layers.note_option(group, str(choice))
-    for override in map(str, OmegaConf.to_container(hydra_config.overrides.task) or ()):  # without resolving ${...}
+    for override in _as_written(hydra_config.overrides.task):
         if override.startswith("++"):
             layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
     return layers

@@ -9,7 +9,8 @@ import yaml
 
 from wwwserve.conf.files import file_that_sets, load, locate, merge, parse_yaml, read_yaml
 from wwwserve.conf.paths import resolve_paths
-from wwwserve.conf.validation import ConfigError, T, concerns, key_in, validate
+from wwwserve.conf.validation import T, concerns, key_in, validate
+from wwwserve.errors import ConfigError
 
 COMMAND_LINE = "command line"
 

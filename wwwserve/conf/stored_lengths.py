@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from wwwserve.conf.files import read_yaml, stored_scenario
 from wwwserve.conf.stored_run import UNSTAMPED_RELEASES, StoredRun
-from wwwserve.conf.validation import ConfigError, warn_once
+from wwwserve.errors import ConfigError, warn_once
 
 FORMER_READERS = (*UNSTAMPED_RELEASES, "0.14.0")
 """As the format of a file of demand, each selects the rules of that release."""

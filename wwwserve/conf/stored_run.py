@@ -1,6 +1,7 @@
 """Reads what a run has stored in its folder: its settings, its state, and the release that wrote them."""
 
 import json
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,7 +10,7 @@ from typing import Any, Self, TypeVar
 import yaml
 
 from wwwserve.conf.files import read_yaml
-from wwwserve.conf.validation import ConfigError
+from wwwserve.errors import ConfigError
 
 T = TypeVar("T")
 CONFIG_FILE = "config.yaml"
@@ -17,11 +18,11 @@ STATE_FILE = ".state.json"
 INPUTS_FILE = ".inputs.json"
 """The digests of a run's files. Runs up to 0.10.0 lack it, and in those of 0.11.0 it lacks the logs of lengths."""
 STAMP_FILE = ".releases.json"
-"""The `releases` of all starts, oldest first, and the guessed one `before` them. 0.13.0 would refuse these keys in STATE_FILE."""
+"""The `releases` of all starts, oldest first, and the `cwd` and `output_dir` from which its relative paths start."""
 FROZEN_READERS = "frozen_readers"
 """A key in STAMP_FILE since the last change of a reader. The version cannot show that: a checkout has that of the last release."""
-KNOWS_RIVALS = "knows_rivals"
-"""Likewise, true if PPO trained among rivals by default at the run's first start."""
+GIVEN_FILE = ".given.json"
+"""The `choices` of files and the `keys` that the user has set. All other settings were defaults. Runs up to 0.17.0 lack it."""
 READ = ".read_with."
 """In INPUTS_FILE, it joins the key of a file and a digest of its bytes and settings."""
 UNSTAMPED_RELEASES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0")
@@ -89,11 +90,28 @@ class StoredRun:
         return self._read_json(STAMP_FILE, _releases_in, way_out)
 
     @property
-    def unstamped_release(self) -> str | None:
-        """The release of the last start that left no stamp; None if every start has."""
-        if not self.stamps:
-            return self.release if self.exists else None
-        return self._read_json(STAMP_FILE, lambda stamp: dict(stamp).get("before"), "")
+    def is_from_elsewhere(self) -> bool:
+        """Whether the run's relative paths begin in another folder than the working one."""
+        return any(not folder.samefile(Path.cwd()) for folder in self.working_folders[:1])
+
+    @property
+    def given(self) -> dict[str, Any]:
+        return self._read_json(GIVEN_FILE, dict, "delete it to continue with the defaults of today")
+
+    @property
+    def working_folders(self) -> list[Path]:
+        """Where the relative paths of the last start may begin, likeliest first. The run may have moved with its project."""
+        record = self._read_json(STAMP_FILE, dict, "delete it")
+        if "cwd" not in record and not self.is_from_python:
+            record = self.hydra_record("hydra").get("hydra", {}).get("runtime", {})
+        if not record.get("cwd") or not record.get("output_dir"):
+            return []
+        cwd, was_in, now_in = Path(record["cwd"]), Path(record["output_dir"]), self.folder.resolve()
+        folders = [cwd]
+        inner = was_in.relative_to(cwd).parts if was_in.is_relative_to(cwd) else ()
+        if inner and now_in.parts[-len(inner) :] == inner:
+            folders.insert(0, now_in.parents[len(inner) - 1])
+        return [folder for folder in folders if os.path.isdir(folder)]  # noqa: PTH112 - never raises
 
     @property
     def release(self) -> str:
@@ -108,16 +126,6 @@ class StoredRun:
         return "0.11.0" if self.has_digests else "0.10.0"
 
     @property
-    def early_release(self) -> str | None:
-        """Guess which release up to 0.5.0 had this run's default market; None for a later run."""
-        settings = self.settings
-        if "sweep_metric" in settings:
-            return None
-        if "elastic" not in settings["market"]:
-            return "0.3.0" if "quote_peers" in settings["market"] else "0.2.0"
-        return "0.5.0" if "front_door" in settings["env"] or not settings["market"]["elastic"] else "0.4.0"
-
-    @property
     def former_reader(self) -> str | None:
         """The release by whose rules the last start has read files of demand, unless these are today's."""
         if not self.stamps:
@@ -127,11 +135,6 @@ class StoredRun:
     def predates(self, release: str) -> bool:
         """Whether the last start was before one of UNSTAMPED_RELEASES."""
         return not self.stamps and UNSTAMPED_RELEASES.index(self.release) < UNSTAMPED_RELEASES.index(release)
-
-    @property
-    def began_before_rivals(self) -> bool:
-        """Whether its first start was under 0.16.0 or earlier."""
-        return self.exists and not self._read_json(STAMP_FILE, dict, "").get(KNOWS_RIVALS)
 
     def _read_json(self, name: str, convert: Callable[[Any], T], way_out: str) -> T:
         file = self.folder / name

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from wwwserve.conf.files import YAML, read_yaml
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 Unused = tuple[tuple[str, ...], str]
 """Patterns of keys, each with the keys below it, and the end of the sentence "KEY has no effect ..."."""

@@ -6,12 +6,12 @@ from typing import NamedTuple
 import numpy as np
 import torch
 
-from wwwserve.agents.policies.policy import UniformPolicy, load
+from wwwserve.agents.policies.policy import PolicyLike, UniformPolicy, load
 from wwwserve.agents.training.config.settings import Imitation
 from wwwserve.agents.training.nn.levels import IMPOSSIBLE
 from wwwserve.agents.training.nn.whitening import whitened
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.errors import warn_once
 from wwwserve.market.action import head_sizes
 from wwwserve.market.observation import AT
 
@@ -26,8 +26,9 @@ class _Demonstration(NamedTuple):
     masks: torch.Tensor
 
 
-def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, seed: int) -> _Demonstration:
-    teacher, explorer, random = load(name, seed=seed), UniformPolicy(seed), np.random.default_rng(seed)
+def _demonstrate(policy: PolicyLike, market: BatchedMarket, episodes: int, noise: float, seed: int) -> _Demonstration:
+    teacher, explorer, random = load(policy, seed=seed), UniformPolicy(seed), np.random.default_rng(seed)
+    name = teacher.name
     teacher.adapt(market.terms)
     teacher.attach(market)
     if teacher.has_learned_quote and market.terms.quote_peers:
@@ -60,6 +61,14 @@ def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[Batch
         return max(settings.teachers, key=lambda name: _demonstrate(name, market, 1, 0.0, seed).reward)
 
     teachers = [best_in(market) for market in markets]
+    clone(settings, actor, teachers, markets, seed)
+    return teachers
+
+
+def clone(
+    settings: Imitation, actor: torch.nn.Module, teachers: Sequence[PolicyLike], markets: Sequence[BatchedMarket], seed: int
+) -> None:
+    """Fit an actor to one teacher for each market."""
     shown = [_demonstrate(*pair, settings.episodes, settings.noise, seed) for pair in zip(teachers, markets, strict=True)]
     inputs, targets = torch.cat([one.observations for one in shown]), torch.cat([one.levels for one in shown])
     masks = torch.cat([one.masks for one in shown])
@@ -76,4 +85,3 @@ def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[Batch
             torch.autograd.backward(_cross_entropy(logits, targets[part], smoothing))
             optimizer.param_groups[0]["lr"] = _LEARNING_RATE * (1.0 - update / updates)
             optimizer.step()
-    return teachers

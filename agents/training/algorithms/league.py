@@ -11,14 +11,15 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
-from wwwserve.agents.policies.actors import copy_network
+from wwwserve.agents.evaluation.drift_check import DriftCheck
+from wwwserve.agents.export.actors import copy_network
 from wwwserve.agents.policies.interface import Actions
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.settings import LeagueSettings
 from wwwserve.agents.training.markets.opponents import NOBODY, Seating
 from wwwserve.agents.training.nn.levels import sample_action
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.mixture import TrainingBatch
+from wwwserve.errors import warn_once
 from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import Kind
 
@@ -28,15 +29,22 @@ class League(Seating):
 
     settings  of agents.league
     market    the batch of networks of the training
-    actor     the network in training; past selves are copies of it
+    actor     the network in training; past selves are copies of it. None without past selves
     random    the learner's generator
     """
 
     named: list[LoadedPolicy]
 
-    def __init__(self, settings: LeagueSettings, market: TrainingBatch, actor: nn.Module, random: torch.Generator) -> None:
+    def __init__(
+        self,
+        settings: LeagueSettings,
+        market: TrainingBatch,
+        actor: nn.Module | None,
+        random: torch.Generator,
+        drift: DriftCheck | None = None,
+    ) -> None:
         loaded = {name: load(name) for name in settings.pool}
-        super().__init__([loaded[name] for name in settings.pool], market, random)
+        super().__init__([loaded[name] for name in settings.pool], market, random, drift)
         self.settings, self.actor = settings, actor
         for opponent in loaded.values():
             if opponent.quote.kind is not Kind.FORMULA:
@@ -59,11 +67,15 @@ class League(Seating):
     def _add(self) -> None:
         if self.settings.snapshots == 0:
             return
-        snapshot = copy_network(self.actor)
+        snapshot = self._copy_of_actor()
         if len(self.snapshots) < self.settings.snapshots:
             self.snapshots.append(snapshot)
         else:
             self.snapshots[self._below(len(self.snapshots))] = snapshot
+
+    def _copy_of_actor(self) -> nn.Module:
+        assert self.actor is not None, "a run refuses past selves in drawn markets"
+        return copy_network(self.actor)
 
     def assign(self, anew: NDArray[np.bool_]) -> None:
         """Draw the opponents of the networks in which an episode begins, among the providers that are online then.
@@ -105,6 +117,6 @@ class League(Seating):
     def load_state_dict(self, state_dict: dict[str, Any]) -> None:
         """Restore the past selves of a checkpoint."""
         self._taken = state_dict["taken"]
-        self.snapshots = [copy_network(self.actor) for _ in state_dict["snapshots"]]
+        self.snapshots = [self._copy_of_actor() for _ in state_dict["snapshots"]]
         for snapshot, weights in zip(self.snapshots, state_dict["snapshots"], strict=True):
             snapshot.load_state_dict(weights)

@@ -18,13 +18,13 @@ from zipfile import is_zipfile
 
 import torch
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.progress import LearningProgress
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.stored.run_state import CHECKPOINT_FILE, checkpoint_files
-from wwwserve.conf.validation import warn_once
+from wwwserve.atomic_io import write_whole
+from wwwserve.errors import warn_once
 
 Probe = Callable[[], Mapping[str, float]]
 """Returns metrics after every step of the environment; they are logged as means over an iteration."""
@@ -43,7 +43,7 @@ class LearningError(RuntimeError):
 class Trained:
     """The result of a training run."""
 
-    policy: torch.nn.Module  # of Stable-Baselines3, or an actor: what wwwserve.agents.policies.export takes
+    policy: torch.nn.Module  # of Stable-Baselines3, or an actor: what wwwserve.agents.export.export takes
     steps: int  # agent-steps, those before a resume included
     wall_s: float  # of learning, those before a resume included
     ranges: Ranges | None = None  # of the observed entries

@@ -14,7 +14,7 @@ from typing import NamedTuple, Unpack
 import torch
 from torch import Tensor, nn
 
-from wwwserve.agents.policies.selection_layers import with_fixed_heads
+from wwwserve.agents.export.selection_layers import with_fixed_heads
 from wwwserve.agents.training.algorithms.advantages import refined
 from wwwserve.agents.training.algorithms.league import League
 from wwwserve.agents.training.algorithms.loop import LoopOptions, Part, Trained, TrainingLoop, minibatch_rows

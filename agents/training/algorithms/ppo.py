@@ -23,8 +23,8 @@ from stable_baselines3.common.torch_layers import BaseFeaturesExtractor
 from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
-from wwwserve.agents.policies.actors import Actor
-from wwwserve.agents.policies.selection_layers import with_fixed_heads
+from wwwserve.agents.export.actors import Actor
+from wwwserve.agents.export.selection_layers import with_fixed_heads
 from wwwserve.agents.training.algorithms.advantages import refined
 from wwwserve.agents.training.algorithms.imitation import imitate
 from wwwserve.agents.training.algorithms.league import League

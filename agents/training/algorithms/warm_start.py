@@ -6,13 +6,13 @@ from typing import Any
 
 import torch
 
-from wwwserve.agents.policies.export_check import TOLERANCE, gap
-from wwwserve.agents.policies.export_layers import WARM_START_RULE, linear_layers
+from wwwserve.agents.export.check import TOLERANCE, gap
+from wwwserve.agents.export.layers import WARM_START_RULE, linear_layers
+from wwwserve.agents.export.selection_layers import PartlyFixedHeads
 from wwwserve.agents.policies.policy import OnnxPolicy
 from wwwserve.agents.policies.registry import PolicyError, find, folder_of, markups_of
-from wwwserve.agents.policies.selection_layers import PartlyFixedHeads
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 from wwwserve.market.action import OPEN_ACTION_NAMES, head_sizes, mask_index, mask_width
 from wwwserve.market.observation import SIZE_BY_VERSION
 

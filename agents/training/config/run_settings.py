@@ -16,6 +16,9 @@ from wwwserve.reserve_model import LEARNED
 if TYPE_CHECKING:
     from wwwserve.envs.scenario import Scenario
 
+FEW_EPISODES = 8
+"""Fewer seldom tell two choices apart."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class RunSettings(Simulation):
@@ -38,6 +41,11 @@ class RunSettings(Simulation):
     @property
     def is_independent(self) -> bool:
         return getattr(self.agents, "independent", False)
+
+    @property
+    def is_short(self) -> bool:
+        """Whether its evaluation is too small for any finding, so that it only tries a setup."""
+        return self.eval_seeds < FEW_EPISODES
 
     @property
     def game(self) -> Game:

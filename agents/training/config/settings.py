@@ -100,7 +100,7 @@ class Learner:
         if not self.hidden:
             sizes = ((read_card(folder).get("config") or {}).get("agents") or {}).get("hidden")
             if sizes is None:  # another trainer exported it
-                from wwwserve.agents.policies.export_layers import linear_layers
+                from wwwserve.agents.export.layers import linear_layers
 
                 sizes = [len(bias) for _, bias in linear_layers(folder)[:-1]]
             object.__setattr__(self, "hidden", tuple(sizes))
@@ -279,7 +279,7 @@ class FineTuning:
 class QuoteSearch:
     """Evolution strategies for the quote function, after a learner has trained the levels."""
 
-    share: Annotated[float, Range(0, 1e6, "of the learner's agent-steps")] | None  # null = 0.5, and 0 in an elastic market
+    share: Annotated[float, Range(0, 1e6, "of the learner's agent-steps")] | None  # a run fills a null
     pairs: Annotated[int, Range(1, 4096, "pairs of episodes")]
     sigma: Annotated[float, Range(1e-6, 2, "")]
     learning_rate: Annotated[float, Range(0, 2, "")]

@@ -4,17 +4,16 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 
-from wwwserve.agents.evaluation.served import Deployment, as_served
+from wwwserve.agents.evaluation.scoring import on_nodes
 from wwwserve.agents.training.config.settings import DrawnMarkets, FineTuning, Learner
-from wwwserve.agents.training.markets.drawn_markets import DrawnBatch
-from wwwserve.conf.validation import warn_once
+from wwwserve.agents.training.markets.drawn_markets import MarketMixture
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.envs.mixture import Mixture, TrainingBatch
 from wwwserve.envs.scenario import Scenario
+from wwwserve.limits import AS_TRAINED
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.quote_function import QuoteFunction
-from wwwserve.reserve_model import FALLBACK
 
 _AMPLE_CREDIT = 1e8
 _LIMITED_SEED_OFFSET = 2**40
@@ -50,17 +49,14 @@ def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
 
 def under_node_limits(given: Simulation) -> Simulation:
     """Give all providers the limits of a node that serves a policy as trained, under `fallback` and without make-or-buy."""
-    return as_served(given, Deployment("", "", FALLBACK, as_trained=True, make_or_buy=False))
+    return on_nodes(given, AS_TRAINED)
 
 
 def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFunction, seed: int, threads: int) -> TrainingBatch:
     """Each scenario has `agents.networks` markets, which may be in two halves."""
     networks, copies, offsets = agents.networks, agents.same_demand, [0] * len(given)
     node_limits = getattr(agents, "node_limits", "never")
-    if node_limits == "half" and networks % (2 * (agents.copies or 1)):
-        way_out = f"make it a multiple of {2 * (agents.copies or 1)}, or set agents.node_limits=never"
-        warn_once(f"agents.networks: {networks} cannot be halved, so no market learns under a node's limits; {way_out}")
-    elif node_limits == "half":
+    if node_limits == "half":
         networks //= 2
         copies = replace(agents, networks=networks).same_demand
         given, offsets = [*given, *map(under_node_limits, given)], offsets + [_LIMITED_SEED_OFFSET] * len(given)
@@ -75,10 +71,11 @@ def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFuncti
     return Mixture(batches, offsets) if len(batches) > 1 else batches[0]
 
 
-def drawn_batch(env: Scenario, market: MarketConfig, agents: Learner, drawn: DrawnMarkets, seed: int) -> TrainingBatch:
+def market_mixture(env: Scenario, market: MarketConfig, drawn: DrawnMarkets, seed: int) -> MarketMixture:
+    """Give the drawn markets the reward of `env`, and `env` their limits."""
     template = scenario(drawn.scenario)
     limits = replace(template.limits, reserve=drawn.reserve)
     reward = replace(env.reward, gpu_cost_spread=1.0)
     template = replace(template, limits=limits, reward=reward, decision_interval_s=env.decision_interval_s)
     given = Simulation(env=replace(env.for_training(), limits=limits), market=market)
-    return DrawnBatch(Simulation(env=template, market=market), given, drawn, agents.networks, agents.same_demand, seed)
+    return MarketMixture(Simulation(env=template, market=market), given, drawn, seed)

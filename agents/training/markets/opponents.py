@@ -8,14 +8,13 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
+from wwwserve.agents.baselines.autoscalers import MeritOrder
+from wwwserve.agents.baselines.built_in import ConstantPolicy, UniformPolicy
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.evaluation.drift_check import DriftCheck
-from wwwserve.agents.policies.autoscalers import MeritOrder
-from wwwserve.agents.policies.built_in import ConstantPolicy, UniformPolicy
 from wwwserve.agents.policies.interface import Actions, Policy
 from wwwserve.agents.policies.policy import LoadedPolicy, OnnxPolicy
 from wwwserve.agents.policies.registry import HINDSIGHT, PolicyError
-from wwwserve.agents.policies.rules import within_mask
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.mixture import Mixture, TrainingBatch
 from wwwserve.market.observation import AT
@@ -62,10 +61,7 @@ class _Opponent:
         if self._is_shared:
             return
         if network not in self._players:
-            own = self._loaded.with_draws_of(network + 1)
-            if own.policy is self._loaded.policy and self._players:
-                warn_once(f"{own.name}: cannot be copied, so all networks share its state; give its class a __deepcopy__")
-            self._players[network] = self._player_of(own)
+            self._players[network] = self._player_of(self._loaded.with_draws_of(network + 1, separate=True))
         self._players[network].reset(self._interval_s)
 
     def act(self, seen: np.ndarray, masks: np.ndarray, rows: NDArray[np.bool_]) -> Actions:
@@ -90,16 +86,18 @@ class Seating:
 
     named     the pool; a policy that is listed twice plays twice as often
     random    draws the opponents
+    drift     shared by seatings that follow each other, so that they warn once
     """
 
-    def __init__(self, named: Sequence[LoadedPolicy], market: TrainingBatch, random: torch.Generator) -> None:
-        assert hasattr(market, "set_controller"), "a run refuses a league in drawn markets"
+    def __init__(
+        self, named: Sequence[LoadedPolicy], market: TrainingBatch, random: torch.Generator, drift: DriftCheck | None = None
+    ) -> None:
         self.named, self.market, self.random = list(named), market, random
         self.own = torch.ones(market.networks, market.providers, dtype=torch.bool)  # providers that the learner controls
         self.playing: NDArray[np.int64] = np.full(market.networks, NOBODY)  # index into `named`, or beyond it
         self._first = [next(index for index, other in enumerate(named) if other is one) for one in named]
         self._opponents = {index: _Opponent(named[index], market) for index in dict.fromkeys(self._first)}
-        self._drift = DriftCheck()
+        self._drift = drift or DriftCheck()
         self._watches: list[Callable[[], None]] = []
         if isinstance(market, BatchedMarket):
             for index in self._opponents:

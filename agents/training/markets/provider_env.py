@@ -1,7 +1,6 @@
 """One provider among others whose policy is given, as a Gymnasium environment for learners of single agents."""
 
 import os
-import warnings
 from contextlib import suppress
 from typing import Any
 from weakref import WeakValueDictionary
@@ -14,9 +13,10 @@ from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load
 from wwwserve.agents.policies.registry import CARD_FILE, HINDSIGHT, PolicyError, folder_of, read_card
 from wwwserve.agents.policies.training_terms import trained_terms
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs.attributes import fixed
 from wwwserve.envs.env import MarketParallelEnv
+from wwwserve.envs.recent_steps import RecentSteps
+from wwwserve.errors import warn_once
 from wwwserve.market.market_config import MarketConfig
 
 _PLAYERS: "WeakValueDictionary[int, ProviderEnv]" = WeakValueDictionary()
@@ -39,7 +39,7 @@ def _trained_terms(others: PolicyLike) -> MarketConfig | None:
     return trained_terms(card) if card else None
 
 
-@fixed("provider", "render_mode")
+@fixed("provider")
 class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     """Made by `gymnasium.make("wwwserve/provider-v4", others="ppo_waves")`, after `import wwwserve`.
 
@@ -47,7 +47,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
                  the terms are those in which `others` was trained, or else the open market's
     others       policy of all other providers: a name such as specialist or constant:3-2-2, a folder or an object, as in `load`.
                  Assign it, or export to its folder again, to change the policy from the next episode on.
-                 While another environment plays the same object, an episode here plays a copy
+                 While another environment plays the same object, an episode here plays a copy, which shares the
+                 Stable-Baselines3 models and the environments that the object holds
     provider     index of the one that learns; episodes that it takes no part in are skipped (`min_providers`)
     errors       ValueError
 
@@ -71,39 +72,37 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
             raise ValueError(f"wwwserve/provider: provider must be in [0, {len(agents) - 1}], got {provider}")
         if provider >= (self.market.batch.scenario.min_providers or len(agents)):
             warn_once(f"wwwserve/provider: provider={provider} is absent from small markets; such episodes are skipped")
-        vars(self)["others"] = others
-        self.provider, self.render_mode = provider, self.market.render_mode
+        self._others = others
+        self.provider = provider
         self._name, self._rivals = agents[provider], self._load(0)
         self._rivals.warn_of_other_market(self.market.batch)
         self.observation_space, self.action_space = (
             self.market.observation_space(self._name),
             self.market.action_space(self._name),
         )
+        spaces = self.observation_space, self.action_space
+        self.recent_steps = self.market.recent_steps = RecentSteps(self.market.batch.masks[0, :1], spaces, first=provider)
 
     @property
     def others(self) -> PolicyLike:
-        if "others" not in vars(self):
-            raise AttributeError("others")
-        others: PolicyLike = vars(self)["others"]
-        return others
+        """The policy of all other providers. Assigning one that cannot play raises PolicyError."""
+        return self._others
 
     @others.setter
     def others(self, others: PolicyLike) -> None:
-        vars(self)["others"] = others
-        if not hasattr(self, "_rivals"):  # a subclass may assign it before there is a market
-            return
-        self._has_new_others = False
-        try:
+        if hasattr(self, "market"):  # a subclass may assign it before there is one
             self._checked(others, 0).warn_of_other_market(self.market.batch)
-        except Exception as error:  # noqa: BLE001 - loading may run a user's code, and the policy may be there by the next seed
-            warnings.warn(f"wwwserve/provider: the former others play until a reset with a seed: {error}", stacklevel=2)
-        else:
             self._has_new_others = True
+        self._others = others
 
-    @others.deleter
-    def others(self) -> None:
-        vars(self).pop("others", None)
-        self._has_new_others = False
+    @property
+    def render_mode(self) -> str | None:
+        """That of the market."""
+        return self.market.render_mode
+
+    @render_mode.setter
+    def render_mode(self, mode: str | None) -> None:
+        self.market.render_mode = mode
 
     def _checked(self, others: PolicyLike, seed: int) -> LoadedPolicy:
         found = load(others, seed=seed)
@@ -126,7 +125,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     def _renew_rivals(self, seed: int | None) -> None:
         """A seed begins their draws anew."""
-        others, is_assigned = getattr(self, "others", None), self._has_new_others
+        others, is_assigned = self.others, self._has_new_others
         self._has_new_others = False
         self._release_object()
         if seed is not None or is_assigned:
@@ -138,9 +137,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
                 warn_once(f"wwwserve/provider: the former others play on: {error}")
         self._plays_copy = self._rivals.policy is others and _PLAYERS.setdefault(id(others), self) is not self
         if self._plays_copy:
-            self._rivals = self._rivals.with_draws_of(0)
-            outcome = "cannot be copied, so they share it" if self._rivals.policy is others else "is copied for each episode"
-            warn_once(f"wwwserve/provider: {self._rivals.name} plays in several environments, and {outcome}; pass its class")
+            self._rivals = self._rivals.with_draws_of(0, separate=True)
         self._installed(self._rivals)
 
     def _release_object(self) -> None:

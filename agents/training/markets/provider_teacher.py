@@ -5,8 +5,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.baselines.rules import unsquash, within_mask
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.rules import unsquash, within_mask
 from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD, PRICE, mask_index
 from wwwserve.market.capacity import TREND_S
 from wwwserve.market.market_config import OPEN_VERSION

@@ -2,7 +2,7 @@
 
 import torch
 
-from wwwserve.agents.policies.fleet_rules import TargetRule, is_surplus
+from wwwserve.agents.baselines.fleet_rules import TargetRule, is_surplus
 from wwwserve.market.observation import AT, FLEET_TABLE
 
 _OWN = ("starting", "since_switch", "start_time", "start_over_slo", "kv_usage", "shared_prompt", "slo")

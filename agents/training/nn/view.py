@@ -2,8 +2,8 @@
 
 import torch
 
-from wwwserve.agents.policies.export import check_exportable
-from wwwserve.agents.policies.selection_layers import Entries
+from wwwserve.agents.export.export import check_exportable
+from wwwserve.agents.export.selection_layers import Entries
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.envs.mixture import TrainingBatch

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import torch
 from torch import Tensor, nn
 
-from wwwserve.agents.policies.selection_layers import PartlyFixedHeads
+from wwwserve.agents.export.selection_layers import PartlyFixedHeads
 
 INPUT_SPREAD, HIDDEN_SPREAD = 0.06, 0.3
 """An entry of the observation, or a hidden unit, that varies by less is not enlarged; the weights of a constant one stay."""

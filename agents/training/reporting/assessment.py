@@ -1,29 +1,27 @@
 """What a run has found out about its policy, in one record. Each kind of run makes its own."""
 
-import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.report import summary
 from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.served import COLUMNS, Deployment, ServedResult, play_served, served_rows, shipped_provider
+from wwwserve.agents.evaluation.scoring import Seat, score
+from wwwserve.agents.evaluation.served import served_metrics, shipped_provider
 from wwwserve.agents.evaluation.statistics import Estimate, mean, paired_difference
 from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import FineTuning
-from wwwserve.agents.training.reporting.advice import Advice, advise_fine_tuning, advise_reserve
+from wwwserve.agents.training.reporting.advice import Advice, Results, advise_fine_tuning, advise_reserve
 from wwwserve.agents.training.reporting.commands import advised_commands, next_commands
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
@@ -33,13 +31,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Assessment:
-    comparison: Comparison  # on the episodes of the run's table
+    comparison: Comparison  # with all baselines
+    verdict: Comparison  # with which the run ends
     curves: "Curves"
-    sentences: Sequence[str]
-    headline: Sequence[Comparison] = ()  # on further episodes
-    conclusion: Sequence[str] = ()  # replaces the sentences in the terminal and in report.png
+    sentences: Sequence[str]  # all findings
+    conclusion: Sequence[str]  # the verdict in words
+    owner: Comparison | None = None  # one provider's own reward, under the verdict's condition
+    notes: Sequence[str] = ()  # printed before the verdict
+    stored: dict[str, Any] = field(default_factory=dict)  # entries of evaluation.json
     metrics: dict[str, float] = field(default_factory=dict)
-    served: Sequence[ServedResult] = ()
+    served: Results = field(default_factory=dict)
+    validation: Results = field(default_factory=dict)
     advice: Advice | None = None
     commands: Callable[[RunSettings, Path, Path], str] = next_commands  # for the published policy and the run's folder
 
@@ -52,9 +54,9 @@ def play_verdict(run: RunSettings, result: Result, baselines: "Baselines") -> Co
     rule, seed, episodes = run.game.best_rule, run.eval_first_seed, baselines.verdict_episodes
     subject = load_trained(result.policy, sample_seed=seed)
     with progress_bar("verdict", 2) as advance:
-        metrics = {subject.name: {"welfare": welfare_by_episode(run, subject, seed, episodes)}}
+        metrics = {subject.name: served_metrics(score(run, subject, episodes, seed))}
         advance()
-        metrics[rule] = {"welfare": baselines.welfare(rule)}
+        metrics[rule] = served_metrics(baselines.verdict(rule))
         advance()
     return Comparison(metrics, subject.name, rule, "the game's best rule")
 
@@ -66,9 +68,19 @@ def assess(run: RunSettings, result: Result, verdict: Comparison | None = None) 
         warn_once(f"{result.subject} has a fleet's reward, so its welfare is not comparable with the baselines'; use env=fleets")
         comparison = replace(comparison, reference=None)
     curves, learning = _learning_curves(run, result)
-    if verdict:
-        return Assessment(comparison, curves, learning + summary.describe_verdict(verdict, comparison), [verdict])
-    return Assessment(comparison, curves, learning + summary.describe_result(comparison))
+    if verdict is None:
+        sentences = learning + summary.describe_result(comparison)
+        return Assessment(comparison, comparison, curves, sentences, [summary.describe_lead(comparison)])
+    sentences = learning + summary.describe_verdict(verdict, comparison)
+    lead = _shaped_lead(verdict)
+    stored = {"verdict": {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead)}}
+    conclusion = [summary.describe_lead(verdict)]
+    return Assessment(comparison, verdict, curves, sentences, conclusion, stored=stored, metrics=lead_metrics("lead", lead))
+
+
+def _shaped_lead(comparison: Comparison) -> Estimate:
+    """The stored leads in the run's own scenario include its reward function."""
+    return replace(comparison, metric="shaped_welfare").lead
 
 
 def assess_policy(
@@ -79,48 +91,54 @@ def assess_policy(
     notes = _score_quote(run, result, tracker)
     rule, seed, name = run.game.rival, run.eval_first_seed, result.subject
     meets_rival = bool(verdict and run.trains_provider and run.market.payment) and rule in result.evaluation.played and rule != name
-    validation: list[ServedResult] = []
-    served, advice = advise_reserve(run, result.policy, tracker, result.agent_steps, validation if meets_rival else None)
+    served, advice, validation, advised = advise_reserve(run, result.policy, tracker, result.agent_steps)
     plain = assess(run, result, verdict)
-    plain = replace(plain, sentences=[*plain.sentences, *notes, *([str(advice)] if advice else [])], served=served, advice=advice)
+    sentences = [*plain.sentences, *notes, *advised]
+    plain = replace(plain, sentences=sentences, notes=advised, served=served, validation=validation, advice=advice)
     if not (verdict and advice and meets_rival):
         return plain
 
     episodes = baselines.served_episodes
-    subject = Deployment(name, str(result.policy.resolve()), advice.reserve, as_trained=True, make_or_buy=advice.make_or_buy)
-    peers = subject.with_equal_limits(rule, rule)
+    subject = Seat(
+        str(result.policy.resolve()), {"reserve": advice.reserve, "as_trained": True, "make_or_buy": advice.make_or_buy}, name
+    )
+    peers = subject.with_policy(rule, rule)
     with progress_bar("lead as trained", 3) as advance:
-        everyone = play_served(run, subject, episodes, seed).metrics()
+        everyone = served_metrics(score(run, subject, episodes, seed))
         advance()
-        alone = play_served(run, subject, episodes, seed, among=peers).metrics()
+        alone = served_metrics(score(run, peers, episodes, seed, own={0: subject}))
         advance()
-        best, along = baselines.best_rival(), baselines.served(peers).metrics()
-        metrics = {**verdict.metrics, rule: {"welfare": baselines.welfare(rule)}}
+        among_peers = baselines.served(peers)
+        rival, best = baselines.best_rival() if baselines.chooses_limits else (peers, among_peers)
+        metrics = {**verdict.metrics, rule: served_metrics(baselines.verdict(rule))}
         advance()
-    rival, rivals = best.deployment, best.metrics()
+    rivals = served_metrics(best)
     as_trained = Comparison(
         {name: everyone, rule: rivals}, name, rule, "the best rule that a node can run", condition="Served as trained"
     )
-    owner = replace(as_trained, metrics={name: alone, rule: along}, condition="One owner", metric="own_reward")
+    owner = replace(
+        as_trained, metrics={name: alone, rule: served_metrics(among_peers)}, condition="One owner", metric="own_reward"
+    )
     condition = "Under the scenario's limits" if run.env.limits.target_attainment else "Without limits"
     unlimited = replace(as_trained, metrics=metrics, condition=condition)
 
-    leads = {"lead_as_trained": as_trained.lead, "lead_without_limits": unlimited.lead, "owner_gain": owner.lead}
-    stored = {"rule": rule, "episodes": episodes, **{key: rounded(lead) for key, lead in leads.items()}}
+    leads = {"lead_as_trained": as_trained.lead, "lead_without_limits": _shaped_lead(unlimited), "owner_gain": owner.lead}
+    stored: dict[str, Any] = {"rule": rule, "episodes": episodes, **{key: rounded(lead) for key, lead in leads.items()}}
     stored["episodes_without_limits"] = verdict.episodes
-    stored |= {"rule_as_trained": rival.as_trained, "rule_make_or_buy": rival.make_or_buy, "rule_check_prices": rival.check_prices}
-    sentences = [*plain.sentences, summary.describe_lead(unlimited)]
-    tables = {"served": served, "validation": validation}
-    more = {key: [dict(zip(COLUMNS, row, strict=True)) for row in served_rows(results)] for key, results in tables.items()}
-    file = result.folder / "evaluation.json"
-    write_results(file, json.loads(file.read_bytes()) | {"rival": stored, **more, "summary": sentences})
+    per_seed = {key: everyone[key] for key in ("welfare", "attainment", "gpu_cost")}
+    per_seed["owner_gain"] = alone["own_reward"] - owner.metrics[rule]["own_reward"]
+    stored["per_seed"] = {key: rounded(values) for key, values in per_seed.items()}
+    limits = run.env.limits.on_node(rival.limits or {})
+    stored |= {f"rule_{key}": bool(getattr(limits, key)) for key in ("as_trained", "make_or_buy", "check_prices")}
     return replace(
         plain,
         comparison=replace(plain.comparison, reference=rule),
-        sentences=sentences,
-        headline=[owner, replace(as_trained, condition="All providers")],
+        verdict=as_trained,
+        owner=owner,
+        sentences=[*sentences, summary.describe_lead(unlimited)],
         conclusion=[summary.describe_owner_gain(owner), summary.describe_lead(as_trained)],
-        metrics={name: value for key, lead in leads.items() for name, value in lead_metrics(key, lead).items()},
+        stored=plain.stored | {"rival": stored},
+        metrics=plain.metrics | {name: value for key, lead in leads.items() for name, value in lead_metrics(key, lead).items()},
     )
 
 
@@ -132,13 +150,23 @@ def assess_fine_tuning(run: RunSettings, settings: FineTuning, result: Result, t
     """Compare the policy as served with the default provider."""
     assert result.policy
     notes = _score_quote(run, result, tracker)
-    served, advice = advise_fine_tuning(run, settings, result.policy, tracker, result.agent_steps)
+    served, advice, validation, advised = advise_fine_tuning(run, settings, result.policy, tracker, result.agent_steps)
+    assert advice
     shipped = shipped_provider(run.market)
-    own = next(one.deployment for one in served if one.deployment.reserve == advice.reserve)  # the run's policy comes first
+    own = next(seat for seat in served if seat.limit("reserve") == advice.reserve)  # the run's policy comes first
     comparison = Comparison.as_served(served, own, shipped)
     sentences = [*summary.describe_result(comparison), *notes, str(advice)]
-    commands = partial(advised_commands, advice=advice)
-    return Assessment(comparison, _learning_curves(run, result)[0], sentences, served=served, advice=advice, commands=commands)
+    return Assessment(
+        comparison,
+        comparison,
+        _learning_curves(run, result)[0],
+        sentences,
+        [summary.describe_lead(comparison), *advised],
+        served=served,
+        validation=validation,
+        advice=advice,
+        commands=partial(advised_commands, advice=advice),
+    )
 
 
 def _learning_curves(run: RunSettings, result: Result) -> "tuple[Curves, list[str]]":
@@ -154,7 +182,7 @@ def _learning_curves(run: RunSettings, result: Result) -> "tuple[Curves, list[st
     if steps != point[0]:  # after a quote search or a time limit
         from wwwserve.agents.training.reporting.curve import SEED  # loads torch
 
-        welfare = welfare_by_episode(run.curve_simulation, load_trained(result.policy, sample_seed=SEED), SEED, run.curve_seeds)
+        welfare = score(run.curve_simulation, load_trained(result.policy, sample_seed=SEED), run.curve_seeds, SEED).welfare
         point = steps, float(welfare.mean())
     return {**curves, EXPORTED: [point]}, summary.describe_learning([*dict([*curves[WELFARE_CURVE], point]).items()])
 
@@ -167,7 +195,7 @@ def _score_quote(run: RunSettings, result: Result, tracker: Tracker) -> list[str
         return ["Validation did not favour a learned quote, so the policy keeps the formula."]
     plain = replace(load_trained(result.policy, sample_seed=run.eval_first_seed), quote=QuoteFunction())
     welfare = result.evaluation.played[result.subject].metrics["welfare"]
-    gain = paired_difference(welfare, welfare_by_episode(run, plain, run.eval_first_seed, run.eval_seeds), mean)
+    gain = paired_difference(welfare, score(run, plain, run.eval_seeds, run.eval_first_seed).welfare, mean)
     tracker.log({"eval/quote_gain": gain.point}, result.agent_steps)
     interval = f"95% interval {gain.low:+,.0f} to {gain.high:+,.0f}"
     return [f"Compared with the formula, its learned quote adds {gain.point:+,.0f} ({interval})."]

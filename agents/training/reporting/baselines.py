@@ -1,35 +1,26 @@
 """Scores the baselines of a run in another process while it learns: gradient steps leave all cores but one idle."""
 
-import logging
-import os
-import pickle
-import subprocess
-import sys
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from logging.handlers import BufferingHandler
-from tempfile import TemporaryFile
-from typing import IO, Any
+from typing import Any
 
-import numpy as np
-
-from wwwserve.agents.evaluation.episodes import run_seeds, welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.report.behaviour import Behaviour, BehaviourRecorder
 from wwwserve.agents.evaluation.results import Evaluation, merge
-from wwwserve.agents.evaluation.served import Array, Deployment, ServedResult, play_served
+from wwwserve.agents.evaluation.scoring import Scores, Seat, score
+from wwwserve.agents.jobs import in_idle_time
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import Learner
 from wwwserve.agents.training.reporting.advice import rival_with_best_limits
+from wwwserve.limits import AS_TRAINED
 from wwwserve.market.market_config import PAYMENT_RULES
-from wwwserve.reserve_model import FALLBACK
 
 VERDICT_FACTOR = 8
 """Episodes of a run's main results for each of `eval_seeds`."""
 _SIDE_FACTOR = 2
-"""Likewise, of the results without limits, if the policy has learned under a node's."""
+"""Likewise, in a short run, and of the results without limits if the policy has learned under a node's."""
 _MIN_STEPS = 1_000_000
 """A shorter run has learned before the other process has any result."""
 Job = tuple[Any, ...]
@@ -41,7 +32,7 @@ class _Rules:
 
     def __init__(self, run: RunSettings) -> None:
         self._run, self._seed = run, run.eval_first_seed
-        self.served_episodes = VERDICT_FACTOR * run.eval_seeds
+        self.served_episodes = (_SIDE_FACTOR if run.is_short else VERDICT_FACTOR) * run.eval_seeds
         is_for_nodes = getattr(run.agents, "node_limits", "never") != "never"
         self.verdict_episodes = _SIDE_FACTOR * run.eval_seeds if is_for_nodes else self.served_episodes
 
@@ -49,16 +40,17 @@ class _Rules:
         return getattr(self, job[0])(*job[1:])
 
     def table(self, rule: str) -> Evaluation:
-        return run_seeds(self._run, load(rule, seed=self._seed), self._run.eval_seeds, self._seed)
+        return score(self._run, load(rule, seed=self._seed), self._run.eval_seeds, self._seed, record=True).evaluation
 
-    def welfare(self, rule: str) -> Array:
-        return welfare_by_episode(self._run, load(rule, seed=self._seed), self._seed, self.verdict_episodes)
+    def verdict(self, rule: str) -> Scores:
+        return score(self._run, load(rule, seed=self._seed), self.verdict_episodes, self._seed)
 
-    def served(self, deployment: Deployment) -> ServedResult:
-        return play_served(self._run, deployment, self.served_episodes, self._seed)
+    def served(self, seat: Seat) -> Scores:
+        return score(self._run, seat, self.served_episodes, self._seed)
 
-    def best_rival(self) -> ServedResult:
-        return self.served(rival_with_best_limits(self._run))
+    def best_rival(self) -> tuple[Seat, Scores]:
+        rival = rival_with_best_limits(self._run)
+        return rival, self.served(rival)
 
 
 class Baselines:
@@ -77,37 +69,26 @@ class Baselines:
         run = self._run
         return run.game.best_rule in self._policies.keys() - {run.title} and not (run.env.recorded or run.env.front_door)
 
+    @property
+    def chooses_limits(self) -> bool:
+        """For the rival. Few episodes would choose by chance, and a policy from drawn markets has no choice either."""
+        return not (self._run.is_short or self._run.drawn_markets)
+
     def _jobs(self) -> Iterator[Job]:
         run, rival = self._run, self._run.game.rival
         yield from (("table", name) for name in self._policies)
         if self.has_verdict and run.trains_provider and run.market.payment and rival in self._policies:
-            usual_peers = Deployment(rival, rival, FALLBACK, as_trained=True, make_or_buy=False)
-            yield from (("best_rival",), ("served", usual_peers), ("welfare", rival))
+            usual_peers = Seat(rival, AS_TRAINED, rival)
+            yield from (("best_rival",), ("served", usual_peers)) if self.chooses_limits else ()
+            yield "verdict", rival
         if self.has_verdict:
-            yield "welfare", run.game.best_rule
+            yield "verdict", run.game.best_rule
 
     def start(self) -> None:
-        """Its failure is not reported: the same job then fails here."""
-        with suppress(OSError, pickle.PicklingError), TemporaryFile() as jobs:
-            pickle.dump((self._run, list(self._jobs())), jobs)
-            jobs.seek(0)
-            results = self._background.enter_context(TemporaryFile())  # noqa: SIM115 - `stop` closes it
-            env = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, sys.path))}
-            command = [sys.executable, "-P", "-m", __name__]
-            process = subprocess.Popen(command, stdin=jobs, stdout=results, stderr=subprocess.DEVNULL, env=env)
-            self._background.callback(self._collect, process, results)
+        self._background.enter_context(in_idle_time(self._rules.play, list(self._jobs()), self._early))
 
     def stop(self) -> None:
         self._background.close()
-
-    def _collect(self, process: "subprocess.Popen[bytes]", results: IO[bytes]) -> None:
-        process.kill()
-        process.wait()
-        results.seek(0)
-        with suppress(EOFError, pickle.UnpicklingError):
-            while True:
-                job, result = pickle.load(results)  # noqa: S301 - from our own child
-                self._early[job] = result
 
     def evaluate(self, subject: LoadedPolicy) -> tuple[Evaluation, Behaviour]:
         """Evaluate the run's own policy beside the baselines."""
@@ -120,17 +101,18 @@ class Baselines:
         played = merge([own, *(result for result in early.values() if result is not None)]).played
         return replace(own, played={name: played[name] for name in (subject.name, *early)}), recorder.behaviour
 
-    def welfare(self, rule: str) -> Array:
-        """On the episodes of the verdict."""
-        return np.asarray(self._result("welfare", rule))
-
-    def served(self, deployment: Deployment) -> ServedResult:
-        result: ServedResult = self._result("served", deployment)
+    def verdict(self, rule: str) -> Scores:
+        """In the run's scenario as it is."""
+        result: Scores = self._result("verdict", rule)
         return result
 
-    def best_rival(self) -> ServedResult:
+    def served(self, seat: Seat) -> Scores:
+        result: Scores = self._result("served", seat)
+        return result
+
+    def best_rival(self) -> tuple[Seat, Scores]:
         """The rival, under the limits that are best for it."""
-        result: ServedResult = self._result("best_rival")
+        result: tuple[Seat, Scores] = self._result("best_rival")
         return result
 
     def _result(self, *job: object) -> Any:
@@ -153,28 +135,3 @@ def evaluating_baselines(run: RunSettings, names: Sequence[str]) -> Iterator[Bas
         yield baselines
     finally:
         baselines.stop()
-
-
-def _score_in_background() -> None:
-    """Use only idle CPU time. A job that warns is left to the run, whose user sees that."""
-    with suppress(AttributeError, OSError):  # only Linux has these
-        cpus = sorted(os.sched_getaffinity(0))
-        os.sched_setaffinity(0, [cpus[os.getpid() % len(cpus)]])  # otherwise the learner's threads crowd onto one CPU
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-    parent, results, sys.stdout = os.getppid(), sys.stdout.buffer, sys.stderr
-    run, jobs = pickle.load(sys.stdin.buffer)  # noqa: S301 - from our own parent
-    warnings = BufferingHandler(sys.maxsize)
-    logging.getLogger().addHandler(warnings)
-    logging.captureWarnings(capture=True)
-    for job in jobs:
-        if os.getppid() != parent:
-            return
-        result = _Rules(run).play(job)
-        if not warnings.buffer:
-            pickle.dump((job, result), results)
-            results.flush()
-        warnings.flush()
-
-
-if __name__ == "__main__":
-    _score_in_background()

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import yaml
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.registry import THIS_POLICY, member_folder
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, TARGET, Engines, MarketChoice, PolicyCard, node_setup
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.reporting.advice import Advice
+from wwwserve.atomic_io import write_whole
 from wwwserve.conf import names
 from wwwserve.envs import config_files
 from wwwserve.games import OPEN
@@ -19,7 +19,7 @@ from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 
 
 def next_commands(run: RunSettings, policy: Path, folder: Path) -> str:
-    """Return the commands that check a policy against the simulator, and that serve it as it was trained."""
+    """Return the commands that check a policy against the simulator, exploit it, and serve it as it was trained."""
     _write_market(run, folder)
     path = _as_argument(policy)
     served = _as_argument(member_folder(policy, 0)) if run.is_independent else path
@@ -29,7 +29,7 @@ def next_commands(run: RunSettings, policy: Path, folder: Path) -> str:
     return (
         f"watch it: live_bridge up --policy {path}\n"
         f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'}\n"
-        f"{serve}"
+        f"{_exploit(run, policy)}{serve}"
     )
 
 
@@ -41,7 +41,7 @@ def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advic
     cost = run.profiles[profile].cost_per_hour if first.cost_per_hour is None else first.cost_per_hour
     engine = f"--profile {shlex.quote(profile)} engine.cost_per_hour={cost:g}"
     if advice.policy == THIS_POLICY:
-        return f"{_serve(_as_argument(policy), folder)} {engine}"
+        return f"{_exploit(run, policy)}{_serve(_as_argument(policy), folder)} {engine}"
     card = replace(PolicyCard.read(str(policy)), reserve=advice.reserve)
     settings = node_setup(card, {AS_TRAINED: True}, MarketChoice(market, "card"), engines=Engines(are_fake=True)).settings
     del settings[MISS_COST]  # it follows the ledger's rate
@@ -53,6 +53,10 @@ def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advic
     if advice.policy != OPEN.policy:  # it was validated under this run's limits, and not those on its own card
         words.append(f"{AS_TRAINED}=false")
     return f"{_serve(advice.policy, folder)} {engine} {shlex.join(words)}"
+
+
+def _exploit(run: RunSettings, policy: Path) -> str:
+    return f"exploit it: wwwserve exploit {_as_argument(policy)}\n" if run.env.population > 1 else ""
 
 
 def _serve(policy: str, folder: Path) -> str:

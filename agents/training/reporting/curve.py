@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from wwwserve.agents.evaluation.episodes import welfare_by_episode
-from wwwserve.agents.policies.lineup import playable
+from wwwserve.agents.evaluation.scoring import score
+from wwwserve.agents.export.lineup import playable
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.algorithms.loop import Trained
 from wwwserve.agents.training.reporting.tracker import Tracker
@@ -20,6 +20,7 @@ MAX_DENSITY = 50
 """Points are at least this part of a run apart, since closer ones cost time and show nothing new."""
 RECORDED_POINTS = 4
 """Of a whole run under recorded demand, whose episodes last a day."""
+SHORT_RUN_POINTS = 2
 
 
 class LearningCurve:
@@ -55,4 +56,4 @@ class LearningCurve:
         self._tracker.log({"curve/welfare": self._welfare(replace(policy, quote=self._quote)), **self._baselines}, steps)
 
     def _welfare(self, policy: LoadedPolicy) -> float:
-        return float(welfare_by_episode(self._simulation, policy, SEED, range(self._episodes)).mean())
+        return float(score(self._simulation, policy, range(self._episodes), SEED).welfare.mean())

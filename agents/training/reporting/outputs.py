@@ -1,46 +1,38 @@
 """What a run prints, writes and logs once its policy is evaluated."""
 
-from dataclasses import asdict
+import json
+from dataclasses import asdict, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
 from wwwserve.agents.evaluation.evaluate import write_json
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
-from wwwserve.agents.evaluation.report.summary import (
-    Comparison,
-)
-from wwwserve.agents.evaluation.results import ResultsTable, rounded, show
+from wwwserve.agents.evaluation.report.summary import comparison_table
+from wwwserve.agents.evaluation.results import quote_note, show
 from wwwserve.agents.evaluation.served import COLUMNS, served_rows
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.agents.policies.registry import folder_of, policy_files, read_card, stage_steps
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import Wandb
-from wwwserve.agents.training.reporting.assessment import Assessment, lead_metrics
+from wwwserve.agents.training.reporting.advice import Results
+from wwwserve.agents.training.reporting.assessment import Assessment
 from wwwserve.agents.training.reporting.commands import shipped_market
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.demand.count_plot import plot_demand
 
 
-def report_scores(
-    run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker, verdict: Comparison | None = None
-) -> dict[str, float]:
-    """Show the comparison in the terminal, write it to the run's folder, and log its tables. Returns the metrics to log."""
+def report_scores(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> dict[str, float]:
+    """Write the evaluation to the run's folder, and log its tables. Returns the metrics to log."""
     evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
-    show(ResultsTable(evaluation, result.subject))
     points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
     points["eval/sweep_score"] = result.score
-    more = {}
-    if verdict and verdict.reference:
-        lead = verdict.gain(verdict.subject, verdict.reference)
-        points |= lead_metrics("lead", lead)
-        more["verdict"] = {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead)}
-    write_json(evaluation, folder, config=asdict(run), source=source()._asdict(), **more)
+    write_json(evaluation, folder, config=asdict(run), source=source()._asdict())
     tracker.table("eval/scores", *evaluation.rows(), steps)
     if "price" in evaluation.played[result.subject].metrics:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
@@ -66,12 +58,12 @@ def publish(
     run: RunConfig, policy: Path, result: Result, assessment: Assessment, tracker: Tracker, resumed_steps: int | None
 ) -> Path:
     """Complete the card, copy the policy to `output`, and log it. Returns its folder."""
-    from wwwserve.agents.policies.export import add_scores  # loads torch
+    from wwwserve.agents.export.export import add_scores  # loads torch
 
     steps, scores = result.agent_steps, result.evaluation.card_scores()
     entries: dict[str, Any] = {}
     if assessment.served:
-        entries["served"] = [dict(zip(COLUMNS, row, strict=True)) for row in served_rows(assessment.served)]
+        entries["served"] = _records(assessment.served)
     if assessment.advice:
         entries["advice"] = {key: value for key, value in asdict(assessment.advice).items() if value is not None}
     add_scores(policy, scores, **entries)
@@ -83,6 +75,18 @@ def publish(
     if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
         print(f"select it by this path: the name {run.title} alone means {other}")
     return policy
+
+
+def _records(results: Results) -> list[dict[str, str | float]]:
+    return [dict(zip(COLUMNS, row, strict=True)) for row in served_rows(results)]
+
+
+def store(assessment: Assessment, folder: Path) -> None:
+    """Add the findings to evaluation.json."""
+    tables = {"served": assessment.served, "validation": assessment.validation}
+    entries = assessment.stored | {key: _records(results) for key, results in tables.items() if results}
+    file = folder / "evaluation.json"
+    write_results(file, json.loads(file.read_bytes()) | entries | {"summary": list(assessment.sentences)})
 
 
 def _copy_policy(policy: Path, target: Path) -> Path:
@@ -103,15 +107,23 @@ def _copy_policy(policy: Path, target: Path) -> Path:
 
 
 def report(run: RunConfig, result: Result, assessment: Assessment, behaviour: Behaviour, tracker: Tracker) -> None:
-    """Draw and log report.png, and print the sentences."""
+    """Draw and log report.png, and print the one comparison with which a run ends."""
     from wwwserve.agents.evaluation.report.figure import draw_report  # loads matplotlib
 
     path = result.folder / "report.png"
     title = f"{result.subject}, simulated in env={run.env.name}"
     if market := shipped_market(run):
         title += f" market={market}"
-    summary = assessment.conclusion or assessment.sentences
-    if draw_report(path, title, summary, assessment.curves, assessment.comparison, behaviour, assessment.headline):
+    verdict, owner = assessment.verdict, assessment.owner
+    if owner:
+        summary, headline = assessment.conclusion, [owner, replace(verdict, condition="All providers")]
+    else:
+        summary, headline = assessment.sentences, [] if verdict is assessment.comparison else [verdict]
+    if draw_report(path, title, summary, assessment.curves, assessment.comparison, behaviour, headline):
         tracker.picture("eval/report", path, result.agent_steps)
-        print(f"report: {path}, and evaluation.json beside it")
-    print("", *summary, "", sep="\n")
+        print(f"report: {path}, and all baselines in evaluation.json beside it")
+    print(*assessment.notes, "", sep="\n")
+    show(comparison_table(verdict, owner, has_gpu_cost=bool(run.market.elastic)))
+    if result.evaluation.played[result.subject].learned_quote:
+        print(quote_note([result.subject]))
+    print("", *assessment.conclusion, "", sep="\n")

@@ -4,6 +4,7 @@ A tracker is opened in the run's folder and leaves nothing outside it. Its libra
 """
 
 import csv
+import io
 import json
 import os
 import sys
@@ -16,6 +17,7 @@ from pydantic import ValidationError
 
 from wwwserve.agents.training.config.settings import Tracking, Wandb
 from wwwserve.agents.training.reporting.tracker import Row, Run, Tracker
+from wwwserve.atomic_io import naming_full_disk, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.packages import install_command
 
@@ -84,7 +86,8 @@ class GuardedTracker:
     @contextmanager
     def _guard(self, outcome: str = "metrics.csv still has all metrics") -> Iterator[None]:
         try:
-            yield
+            with naming_full_disk(self._metrics.folder):
+                yield
         except ConfigError:
             raise
         except Exception as error:  # noqa: BLE001 - no result depends on a tracker
@@ -132,6 +135,7 @@ class MetricsFile:
     def __init__(self, path: Path) -> None:
         """Continue the file at `path`, if a run that is resumed there has left one."""
         self._path, self._columns = path, ["agent_steps"]
+        self.folder = path.parent
         content = path.read_bytes() if path.exists() else b""
         if whole := content.rfind(b"\n") + 1:  # a killed run may have left half a line
             os.truncate(path, whole)
@@ -146,7 +150,7 @@ class MetricsFile:
         if new or not self._path.exists():
             self._columns += new
             self._rewrite(self._rows())
-        with self._path.open("a", newline="", encoding="utf-8") as text:
+        with naming_full_disk(self._path), self._path.open("a", newline="", encoding="utf-8") as text:
             csv.DictWriter(text, self._columns, restval="").writerow(row)
 
     def history(self) -> list[tuple[dict[str, float], int]]:
@@ -166,13 +170,11 @@ class MetricsFile:
             return list(csv.DictReader(text))
 
     def _rewrite(self, rows: Sequence[Mapping[str, str]]) -> None:
-        """Replace the file atomically."""
-        fresh = self._path.with_suffix(".csv.tmp")
-        with fresh.open("w", newline="", encoding="utf-8") as text:
-            writer = csv.DictWriter(text, self._columns, restval="")
-            writer.writeheader()
-            writer.writerows(rows)
-        os.replace(fresh, self._path)
+        text = io.StringIO(newline="")
+        writer = csv.DictWriter(text, self._columns, restval="")
+        writer.writeheader()
+        writer.writerows(rows)
+        write_whole(self._path, text.getvalue().encode())
 
 
 class TensorboardTracker:

@@ -11,7 +11,9 @@ from typing import Any
 
 import wandb
 
+from wwwserve.agents.policies.registry import CARD_FILE
 from wwwserve.agents.training.config.settings import Wandb
+from wwwserve.agents.training.reporting import private_data
 from wwwserve.agents.training.reporting.tracker import Row, Run
 from wwwserve.agents.training.stored.resume import AUTO
 from wwwserve.wandb_mode import RunEnvironment, finish_run, resolved, start_run, sync_hint, valid_tags
@@ -29,6 +31,7 @@ class WandbTracker:
     """One W&B run."""
 
     def __init__(self, settings: Wandb, folder: Path, run: Run) -> None:
+        self._private = private_data.SHOWS_DEMAND if private_data.has_own_demand(run.config) else ()
         self._environment = RunEnvironment(folder)
         try:
             self._run = _start(settings, folder, run)
@@ -80,14 +83,18 @@ class WandbTracker:
         self._run.log({**values, STEP: step})
 
     def table(self, name: str, columns: Sequence[str], rows: Sequence[Row], step: int) -> None:
-        self._run.log({name: wandb.Table(columns=list(columns), data=[list(row) for row in rows]), STEP: step})
+        if name not in self._private:
+            self._run.log({name: wandb.Table(columns=list(columns), data=[list(row) for row in rows]), STEP: step})
 
     def picture(self, name: str, path: Path, step: int) -> None:
-        self._run.log({name: wandb.Image(str(path)), STEP: step})
+        if name not in self._private:
+            self._run.log({name: wandb.Image(str(path)), STEP: step})
 
     def artifact(self, path: Path, name: str, metadata: Mapping[str, Any], step: int) -> None:
         """Keep a policy as an artifact of type model; W&B links it to this run as its maker."""
         files = {file.relative_to(path).as_posix(): file for file in sorted(path.rglob("*")) if file.is_file()}
+        if CARD_FILE in files:
+            files[CARD_FILE] = private_data.public_card(files[CARD_FILE], Path(self._run.dir).parent / "tmp" / name)
         if self._run.offline:
             for relative, file in files.items():
                 self._save_copy(file, Path(self._run.dir, name, relative))
@@ -127,7 +134,7 @@ def _start(settings: Wandb, folder: Path, run: Run) -> Any:
         job_type=theirs.run_job_type or run.job_type,
         name=theirs.run_name or _name(run, theirs),
         tags=list(dict.fromkeys(tags)),
-        config={**run.config, "source": run.source._asdict()},
+        config={**private_data.without_lengths(run.config), "source": run.source._asdict()},
         dir=os.environ.get("WANDB_DIR") or str(folder),
         id=run.resumed_id,
         resume="allow" if run.resumed_id else None,

@@ -5,15 +5,15 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.config.run_config import RunConfig
-from wwwserve.agents.training.stored.readings import reading_digests, scenario_digests, warn_of_former_readers
+from wwwserve.agents.training.stored.readings import former_reading, reading_digests, scenario_digests
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
 from wwwserve.conf.stored_lengths import is_newer, log_record
 from wwwserve.conf.stored_run import INPUTS_FILE, READ, StoredRun
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 Run = TypeVar("Run", bound=RunConfig)
 _NOT_INPUTS = {"name", "output", "resume", "tracking", "split", "eval_split"}
@@ -48,8 +48,9 @@ class Inputs:
 
     def describe_changes(self, folder: Path) -> str | None:
         """Name the inputs whose content or reading differs from the record in `folder`. A missing file is not a change."""
-        for key, name in self._scenarios.items():
-            warn_of_former_readers(key, name, folder)
+        for name in self._scenarios.values():
+            if reading := former_reading(name, folder):
+                return reading
         stored = StoredRun(folder).digests
         own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
         changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]

@@ -11,13 +11,16 @@ import numpy as np
 
 from wwwserve.agents.fingerprint import content_digests
 from wwwserve.agents.jobs import digest
+from wwwserve.agents.training.stored.relative_paths import relocated
 from wwwserve.conf import ConfigError, validate
+from wwwserve.conf.compose import as_overrides
 from wwwserve.conf.count_format import CountFormat
 from wwwserve.conf.stored_lengths import FORMER_READERS, DemandFile, demand_files, stated
 from wwwserve.conf.stored_run import READ, StoredRun
-from wwwserve.conf.validation import warn_once
+from wwwserve.envs import waivers
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import recorded, traces
+from wwwserve.errors import warn_once
 
 
 def reading_digests(settings: dict[str, Any]) -> dict[str, str]:
@@ -35,25 +38,23 @@ def scenario_digests(key: str, name: str) -> dict[str, str]:
     return {f"{key}{READ}{inner}": reading for inner, reading in reading_digests({"env": asdict(scenario(name))}).items()}
 
 
-def warn_of_former_readers(setting: str, name: str, run: Path) -> None:
-    """Report the files of a further scenario that a stored run has read otherwise. No setting of the run can restore that."""
+def former_reading(name: str, run: Path) -> str | None:
+    """Name a file of a further scenario that a stored run has read otherwise. No setting of the run can restore that."""
     stored = StoredRun(run)
     reader = stored.former_reader
     if not stored.exists or not reader:
-        return
+        return None
     settings = {"env": asdict(scenario(name))}
     for key, file in _own_files(settings).items():
         if not file.reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
             place = ".".join(filter(None, (file.format_key, file.reader_key)))
-            way_out = f"to keep that, set {place}={reader} in {name}, and use resume={run}"
-            warn_once(f"{setting}: the run in {run} has read other demand from {file.path} than this release does; {way_out}")
+            return f"the run in {run} has read {file.path} with {place}={reader} in {name}, and this release reads other demand"
+    return None
 
 
 def restore_readers(settings: Any, folder: Path) -> None:
     """Change plain settings in place, so that they read files as the run in `folder` has, or else the sweep that it joins."""
-    runs = [StoredRun(folder)]
-    if not runs[0].exists:
-        runs = StoredRun.all_in(folder.parent) if (folder.parent / "multirun.yaml").exists() else []
+    runs = [StoredRun(folder)] if StoredRun(folder).exists else _sweep_of(folder)
     for key, file in _own_files(settings).items():
         for run in () if file.reader else runs:
             reader = _former_reader(key, file, run)
@@ -65,6 +66,22 @@ def restore_readers(settings: Any, folder: Path) -> None:
                     file.set_reader(reader)
                     warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {run.folder} has read it")
                 break
+
+
+def restore_demand(settings: Any, folder: Path) -> None:
+    """As `restore_readers`. Refused settings also get the waivers with which that run, or one of its sweep, has played."""
+    restore_readers(settings, folder)
+    runs = [run for run in (StoredRun(folder), *_sweep_of(folder)) if run.exists]
+    for run in runs if runs and waivers.refusal(settings) else ():
+        stored = relocated(run.settings, run)
+        if needed := waivers.needed_waivers(settings, waivers.stated_waivers(stored) | waivers.missing_waivers(stored)):
+            settings.update(waivers.with_waivers(settings, needed))
+            warn_once(f"continuing with {' '.join(as_overrides(needed))}, as the stored run has played its demand")
+            return
+
+
+def _sweep_of(folder: Path) -> list[StoredRun]:
+    return StoredRun.all_in(folder.parent) if (folder.parent / "multirun.yaml").exists() else []
 
 
 def with_former_readers(run: Any, folder: Path) -> Any:

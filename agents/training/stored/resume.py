@@ -1,5 +1,7 @@
 """Restores the settings of a stored run, so that it continues as it began, whatever the defaults are today."""
 
+import os
+import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict
@@ -7,15 +9,20 @@ from pathlib import Path
 from typing import Any
 
 from hydra.core.config_store import ConfigStore
+from omegaconf import OmegaConf
 
 from wwwserve.agents.policies.registry import folder_of, suffix_of
+from wwwserve.agents.training.config.defaults import can_halve
+from wwwserve.agents.training.stored.relative_paths import relocated, relocated_overrides, repeated_overrides
 from wwwserve.agents.training.stored.run_state import SEE_CONFIG
 from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
 from wwwserve.conf.files import merge
 from wwwserve.conf.stored_lengths import as_stored_in
 from wwwserve.conf.stored_run import StoredRun
-from wwwserve.conf.validation import NONE, warn_once
+from wwwserve.conf.validation import NONE
+from wwwserve.envs.waivers import missing_waivers, stated_waivers, with_waivers
+from wwwserve.errors import warn_once
 from wwwserve.games import game_of
 
 AUTO = "auto"
@@ -28,7 +35,7 @@ NOT_LEARNED_FROM = (
 )
 """Settings that say how long a run learns, and how it is reported."""
 BEFORE = {
-    "agents": {"copies": 1, "whiten": False, "league": None, "node_limits": "never"},
+    "agents": {"copies": 1, "whiten": False, "heads": None, "league": None, "node_limits": "never"},
     "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
 }
 """Settings that earlier versions did not have, and the values that do what those did."""
@@ -83,14 +90,15 @@ def with_stored_settings(
     """
     run = StoredRun(folder)
     has_command = run.overrides is not None
-    earlier = run.overrides or []
+    earlier = relocated_overrides(run.overrides or [], run)
+    overrides = repeated_overrides(overrides, run)
     given = set(map(key_of, overrides))
     if _tracker_of([*earlier, *overrides]) != _tracker_of(earlier):
         earlier = [line for line in earlier if not key_of(line).startswith("tracking.")]
     lines = [*(line for line in earlier if key_of(line) not in given), *overrides]
     if not run.exists:
         return lines
-    stored = _stored_settings(folder)
+    stored = relocated(_stored_settings(folder), run)
     former, chosen = _stored_choices(folder, stored) | _choices(earlier), _choices(lines)
     if not has_command:
         for group in sorted(stored.keys() & {"env", "agents"} - former.keys() - chosen.keys()) if needs_files else ():
@@ -104,7 +112,7 @@ def with_stored_settings(
         named.remove("tracking")
     for group, name in chosen.items():
         is_named_again = group != "market" and not has_command  # the loop below compares the stored names
-        is_gone = name.lower().endswith(YAML) and not Path(name).exists() and former.get(group) in {name, _STORED}
+        is_gone = name.lower().endswith(YAML) and not _is_readable(Path(name)) and former.get(group) in {name, _STORED}
         if is_gone or name == _STORED:
             derived = {"max_requests": None, "max_duels": None} if group == "env" else {}
             ConfigStore.instance().store(_STORED, derived | stored[group], group)
@@ -120,6 +128,11 @@ def with_stored_settings(
         lines.append(f"agents.warm_start={quoted(str(folder / WARM_START_COPY) + suffix_of(str(start)))}")
         named.add("agents.warm_start")
     return _with_differences(kind, folder, stored, lines, named)
+
+
+def _is_readable(file: Path) -> bool:
+    """Whether a YAML file exists, and this process has the resolvers that it uses."""
+    return file.exists() and all(map(OmegaConf.has_resolver, re.findall(r"\$\{([\w.]+):", str(read_yaml(file)))))
 
 
 def _with_differences(kind: type[Any], folder: Path, stored: Mapping[str, Any], lines: list[str], named: set[str]) -> list[str]:
@@ -138,9 +151,25 @@ def _with_differences(kind: type[Any], folder: Path, stored: Mapping[str, Any], 
 def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection[str] = ()) -> dict[str, Any]:
     """Return the stored values of the run in `folder` that differ in `settings`, by dotted key."""
     stored = _stored_settings(folder)
+    if stated_waivers(settings):
+        stored = with_waivers(stored, missing_waivers(relocated(StoredRun(folder).settings, StoredRun(folder))))
     if any(WARM_START_COPY in Path(str(one.get("agents", {}).get("warm_start"))).name for one in (stored, settings)):
         skip = {*skip, "agents.warm_start"}
-    return dict(_differences(stored, as_stored_in(folder, settings), {"resume", *skip}))
+    today, skip = as_stored_in(folder, settings), {"resume", *skip}
+    changed = dict(_differences(stored, today, skip))
+    if not changed:
+        return {}
+    elsewhere = dict(_differences(_absolute(relocated(stored, StoredRun(folder))), _absolute(today), skip))
+    return {key: value for key, value in changed.items() if key in elsewhere}
+
+
+def _absolute(value: Any) -> Any:
+    """Read every text as a path, so that two spellings of one path are equal."""
+    if isinstance(value, dict):
+        return {name: _absolute(part) for name, part in value.items()}
+    if isinstance(value, list):
+        return list(map(_absolute, value))
+    return os.path.realpath(value) if isinstance(value, str) else value
 
 
 def find_by_command(sweep: Path, overrides: Sequence[str]) -> Path | None:
@@ -192,6 +221,9 @@ def _stored_settings(folder: Path) -> dict[str, Any]:
     for size, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
         if env.get(size) == env.get(slots):
             env.pop(size, None)  # derived from the slots
+    agents = stored.get("agents", {})
+    if agents.get("node_limits") == "half" and not can_halve(agents["networks"], agents["copies"]):
+        agents["node_limits"] = "never"  # as 0.17.0 has trained it
     return merge({group: values for group, values in BEFORE.items() if group in stored}, stored)
 
 

@@ -2,23 +2,23 @@
 
 import json
 import shutil
-import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Self
 
 import yaml
+from filelock import FileLock, Timeout
 
-from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.jobs import digest
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.conf.stored_run import CONFIG_FILE, FROZEN_READERS, INPUTS_FILE, KNOWS_RIVALS, STAMP_FILE, STATE_FILE, StoredRun
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.stored_run import CONFIG_FILE, FROZEN_READERS, GIVEN_FILE, INPUTS_FILE, STAMP_FILE, STATE_FILE, StoredRun
+from wwwserve.errors import warn_once
 from wwwserve.packages import version
 
 CHECKPOINT_FILE = "checkpoint.pt"
@@ -71,10 +71,12 @@ class RunState:
 
 def store_settings(folder: Path, settings: Mapping[str, Any], earlier: Path | None) -> None:
     """Write the settings of a start, and stamp them with this release. The run continues the one in `earlier`."""
-    stamps, before = (StoredRun(earlier).stamps, StoredRun(earlier).unstamped_release) if earlier else ([], None)
-    marks = {FROZEN_READERS: True, KNOWS_RIVALS: not (earlier and StoredRun(earlier).began_before_rivals)}
+    stamps = StoredRun(earlier).stamps if earlier else []
+    stays_elsewhere = earlier == folder and StoredRun(folder).is_from_elsewhere  # its command may be repeated once more
+    cwd = StoredRun(folder).working_folders[0] if stays_elsewhere else Path.cwd()
+    places = {"cwd": str(cwd), "output_dir": str(folder.resolve())}
     write_whole(folder / CONFIG_FILE, yaml.safe_dump(settings, sort_keys=False).encode())
-    write_results(folder / STAMP_FILE, {"releases": [*stamps, version()], "before": before, **marks})
+    write_results(folder / STAMP_FILE, {"releases": [*stamps, version()], FROZEN_READERS: True, **places})
 
 
 def auto_folder(settings: object) -> Path:
@@ -95,7 +97,7 @@ def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
     if not files:
         return
     backup = new_folder(folder / "replaced")
-    records = STATE_FILE, _VARIANT_FILE, INPUTS_FILE, STAMP_FILE
+    records = STATE_FILE, _VARIANT_FILE, GIVEN_FILE, INPUTS_FILE, STAMP_FILE
     for pattern in (CONFIG_FILE, "metrics.csv", "evaluation.json", *records, ".hydra/*.yaml"):
         for file in folder.glob(pattern):
             write_whole(backup / file.relative_to(folder), file.read_bytes())
@@ -109,18 +111,11 @@ def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
 def locked(folder: Path) -> Iterator[None]:
     """Keep other runs out of a folder. The system releases the lock if the process is killed."""
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / ".lock").open("ab") as file:
+    with ExitStack() as stack:
         try:
-            if sys.platform == "win32":
-                import msvcrt
-
-                msvcrt.locking(file.fileno(), msvcrt.LK_NBLCK, 1)
-            else:
-                import fcntl
-
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except (BlockingIOError, PermissionError):
+            stack.enter_context(FileLock(folder / ".lock", timeout=0, fallback_to_soft=False))
+        except Timeout:
             raise ConfigError(f"{folder}: another run is using this folder; wait for it, or set another hydra.run.dir") from None
-        except OSError as error:  # some cluster file systems have no locks
-            warn_once(f"{folder}: cannot lock this folder ({error.strerror}); start only one run in it at a time")
+        except (OSError, NotImplementedError) as error:  # some cluster file systems have no locks
+            warn_once(f"{folder}: cannot lock this folder ({error}); start only one run in it at a time")
         yield

@@ -1,4 +1,4 @@
-# WWW.Serve's released code, with those of its quirks that change outcomes (docs/paper.md says which are left out, and why)
+# WWW.Serve's released code, with those of its quirks that change outcomes (benchmarks/paper/README.md says which are left out, and why)
 defaults: [paper]
 initial_credit: 10000          # credits                           source: node_configs (the README says 1,000): credit never binds
 initial_stake: 0               # credits                           source: node_configs
