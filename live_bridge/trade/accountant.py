@@ -15,6 +15,7 @@ from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.credit_monitor import CreditMonitor
 from live_bridge.trade.outage_forecast import OutageForecast
+from live_bridge.trade.worth import EngineCosts
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.market_config import MICRO
@@ -57,8 +58,9 @@ class Accountant:
         self._buyer = buyer
         self._books = buyer.books
         self.credit = CreditMonitor(node, buyer.books)
-        self._counted_s: WeakKeyDictionary[EngineController, float] = WeakKeyDictionary()
+        self._counted_s: WeakKeyDictionary[EngineController, tuple[float, float]] = WeakKeyDictionary()  # running, listed
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
+        self._unsaved_costs = EngineCosts()
         self._unused: set[str] = set()
         self._forecast: OutageForecast | None = None
         if not is_pool(node.runner.config.terms):
@@ -80,18 +82,23 @@ class Accountant:
             forecast.update_rates()
         is_dry_run = self._node.runner.view.is_dry_run()
         for engine in self._fleet.engines:
-            total_s = engine.meter.listed_s if is_dry_run else engine.meter.running_s
-            hours = max(total_s - self._counted_s.get(engine, 0.0), 0.0) / HOUR_S
-            self._counted_s[engine] = total_s
-            if cost := hours * engine.settings.cost_per_hour * self._fleet.credits_per_unit:
+            totals_s = engine.meter.listed_s if is_dry_run else engine.meter.running_s, engine.meter.listed_s
+            pairs = zip(totals_s, self._counted_s.get(engine, (0.0, 0.0)), strict=True)
+            actual, always_on = (max(now_s - counted_s, 0.0) / HOUR_S * engine.settings.cost_per_hour for now_s, counted_s in pairs)
+            self._counted_s[engine] = totals_s
+            self._unsaved_costs.actual += actual
+            self._unsaved_costs.always_on += always_on
+            if cost := actual * self._fleet.credits_per_unit:
+                self._unsaved_costs.credits += cost
                 self._unsaved[next(iter(engine.monitor.models), "")] += cost
                 self._books.turnover.gpu_cost += cost
 
     async def save(self) -> None:
         cashier = self._buyer.cashier  # the ledger's clock is the steadier one
         is_day_unknown = cashier and cashier.is_ledger_away and self._node.status.faults.clocks.describe()
-        if not is_day_unknown and self._books.add_gpu_costs(self._unsaved, cashier.day() if cashier else ""):
+        if not is_day_unknown and self._books.add_gpu_costs(self._unsaved, cashier.day() if cashier else "", self._unsaved_costs):
             self._unsaved.clear()
+            self._unsaved_costs = EngineCosts()
         is_member = self._node.runner.view.is_member
         self._books.record_names((record.id, record.name) for record in self._node.directory.records() if is_member(record.id))
 

@@ -1,4 +1,4 @@
-"""The bill for one execution. Buyer and seller both call `bill`, each with what it has seen. docs/trade.md has the table."""
+"""The bill for one execution. Buyer and seller both call `bill`, each with what it has seen. docs/networks.md has the table."""
 
 from enum import Enum, auto
 from typing import NamedTuple

@@ -5,7 +5,7 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import Any, NamedTuple, Self
@@ -19,6 +19,7 @@ from live_bridge.ledger.transactions import Settle
 from live_bridge.ledger.vouchers import Series, Voucher
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.tabs import Tab
+from live_bridge.trade.worth import EngineCosts
 from wwwserve.market.market_config import MICRO
 
 FILE = "books.sqlite"
@@ -45,6 +46,7 @@ CREATE TABLE IF NOT EXISTS free_trades (
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS spending (day TEXT PRIMARY KEY, micro INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMARY KEY (day, model)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS engine_costs (day TEXT PRIMARY KEY, credits REAL, actual REAL, always_on REAL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS net_spending (hour INTEGER PRIMARY KEY, credits REAL);
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tabs (
@@ -59,6 +61,10 @@ CREATE TABLE IF NOT EXISTS tab_trades (
 _ADD_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro"
 _RAISE_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = max(micro, excluded.micro)"
 _ADD_GPU_COST = "INSERT INTO gpu_costs VALUES (?, ?, ?) ON CONFLICT (day, model) DO UPDATE SET credits = credits + excluded.credits"
+_ADD_ENGINE_COSTS = """
+INSERT INTO engine_costs VALUES (?, ?, ?, ?) ON CONFLICT (day) DO UPDATE SET
+credits = credits + excluded.credits, actual = actual + excluded.actual, always_on = always_on + excluded.always_on
+"""
 _ADD_NET_SPENDING = "INSERT INTO net_spending VALUES (?, ?) ON CONFLICT (hour) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_TRADE = "INSERT OR IGNORE INTO trades VALUES (?, ?, ?, ?, ?)"
 _ADD_FREE_TRADE = """
@@ -351,8 +357,16 @@ class Books:
         rows = self._read("SELECT model, prompt, cached, output FROM trades WHERE hold_id = ?", (hold_id,))
         return next(((model, Usage(*usage)) for model, *usage in rows), None)
 
-    def add_gpu_costs(self, credits_by_model: dict[str, float], day: str = "") -> bool:
-        return self._write(*((_ADD_GPU_COST, (day or self.today, *item)) for item in credits_by_model.items()))
+    def add_gpu_costs(self, credits_by_model: dict[str, float], day: str = "", costs: EngineCosts | None = None) -> bool:
+        day = day or self.today
+        statements: list[_Statement] = [(_ADD_GPU_COST, (day, *item)) for item in credits_by_model.items()]
+        if costs and costs.always_on:
+            statements.append((_ADD_ENGINE_COSTS, (day, *astuple(costs))))
+        return self._write(*statements)
+
+    def engine_costs(self, since: str, until: str) -> EngineCosts:
+        sql = "SELECT total(credits), total(actual), total(always_on) FROM engine_costs WHERE day BETWEEN ? AND ?"
+        return EngineCosts(*self._read(sql, (since, until))[0])
 
     def gpu_costs(self) -> list[tuple[str, str, float]]:
         """Return day, model and credits."""

@@ -6,7 +6,7 @@ import re
 import sys
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from datetime import date
 from functools import partial
@@ -15,8 +15,6 @@ from typing import Any
 
 import orjson
 
-from live_bridge import control
-from live_bridge.command_client import command_client
 from live_bridge.config import NETWORK_FILE, NodeSettings
 from live_bridge.errors import UserError
 from live_bridge.identity import load, node_id
@@ -27,13 +25,16 @@ from live_bridge.ledger.copies import copy_path, describe_age
 from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import View, with_unbonded_stake
 from live_bridge.ledger.own_ledger import FILE
-from live_bridge.ledger.rate import SignedRate
+from live_bridge.ledger.rate import SignedRate, own_rate, stored_rate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.vouchers import FEE, ClearingResult, PresentedVoucher, Series, Voucher
 from live_bridge.ledger.wallet import RENEWED
 from live_bridge.network.roster import Roster
-from live_bridge.stored_settings import command_settings, joined_url
+from live_bridge.node import control
+from live_bridge.node.command_client import command_client
+from live_bridge.node.stored_settings import command_settings, joined_url, stored_overrides
 from live_bridge.tables import csv_text, print_csv, print_table, printable
+from live_bridge.trade import worth
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books, BooksError
 from live_bridge.trade.tabs import Tab
@@ -59,7 +60,7 @@ class Statement:
 
     def __init__(self, account: str, genesis: Genesis, books: Books, since: str = "", until: str = LAST_DAY) -> None:
         self._account = account
-        self._genesis = genesis
+        self.genesis = genesis
         self._books = books
         self._since = since
         self._until = until
@@ -86,7 +87,7 @@ class Statement:
             self.sums[day, model, ""]["gpu_cost"] += round(cost * MICRO)
         for day, model, peer, is_sale, requests, *usage in self._books.free_trades():
             self._add_requests((day, model, peer), "sold" if is_sale else "bought", requests, Usage(*usage))
-        tabs = {tab.series: tab for tab in self._books.tabs(self._genesis.domain.ledger, self._since)}
+        tabs = {tab.series: tab for tab in self._books.tabs(self.genesis.domain.ledger, self._since)}
         for series in tabs.keys() | self._presented.keys():
             if self._since <= series.day <= self._until:
                 self._add_vouchers(tabs.get(series) or Tab(series), self._presented.get(series))
@@ -105,7 +106,7 @@ class Statement:
             return
         count, money = ("bought", "spent") if is_payer else ("sold", "earned")
         requests = max((one.voucher.requests for one in (tab, presented) if one and one.voucher), default=0)
-        for model, booked, amount_micro, unverified_micro, *usage in self._books.tab_trades(self._genesis.domain.ledger, series):
+        for model, booked, amount_micro, unverified_micro, *usage in self._books.tab_trades(self.genesis.domain.ledger, series):
             signed_micro, signed = min(amount_micro, total_micro), min(booked, requests)
             self._add_requests((series.day, model, peer), count, signed, Usage(*usage))
             self.sums[series.day, model, peer].update({money: signed_micro}, unverified=unverified_micro)
@@ -136,7 +137,7 @@ class Statement:
         while self._since and low < high:
             middle = (low + high) // 2
             [entry] = await pages(middle, 1)
-            if self._genesis.day(entry.at_us) < self._since:
+            if self.genesis.day(entry.at_us) < self._since:
                 low = middle + 1
             else:
                 high = middle
@@ -147,7 +148,7 @@ class Statement:
         self.sums.clear()
         self._holds.clear()
         self._penalty_day = ""
-        self._expected_micro = self._genesis.endowment_micro if start == 1 else None
+        self._expected_micro = self.genesis.endowment_micro if start == 1 else None
         for first in range(start, view.head.place + 1, PAGE):
             entries = await pages(first, min(PAGE, view.head.place + 1 - first))
             for entry in entries:
@@ -155,7 +156,7 @@ class Statement:
                     self._add(entry, orjson.loads(entry.body))
                 if entry.account == self._account and not self._reconcile(entry.at_us, sum(entry.after)):
                     return False
-            open_days = [self._genesis.day(entries[-1].at_us), self._penalty_day, *(day for day, _ in self._holds.values())]
+            open_days = [self.genesis.day(entries[-1].at_us), self._penalty_day, *(day for day, _ in self._holds.values())]
             if min(filter(None, open_days)) > self._last_day:
                 return True
         return self._reconcile(view.head.at_us, sum(view.accounts[self._account]))
@@ -169,7 +170,7 @@ class Statement:
         change_micro = terms.get("amount_micro", 0) * (-1 if is_payer else 1)
         credited = terms.get("payer" if kind == "confirm" else "payee")  # a settlement returns credit to the payer of the money
         if kind in {"hold", "pay", "confirm"} and (is_payer or credited == self._account):
-            day, peer = self._genesis.day(entry.at_us), credited if is_payer else entry.account
+            day, peer = self.genesis.day(entry.at_us), credited if is_payer else entry.account
             if kind == "hold":
                 self._holds[terms["hold_id"]] = day, peer
             else:
@@ -184,7 +185,7 @@ class Statement:
         elif kind == "settle":
             self._settle(entry, terms, change_micro)
         elif kind == "duel" and self._account.encode() in entry.body:
-            self._penalty_day = self._genesis.day(entry.at_us)
+            self._penalty_day = self.genesis.day(entry.at_us)
         elif kind == "expire":
             for hold_id in transaction["holds"]:
                 self._holds.pop(hold_id, None)
@@ -193,7 +194,7 @@ class Statement:
         is_payer, hold = entry.account == self._account, self._holds.pop(terms["hold_id"], None)
         if entry.reason == "late":
             if is_payer or node_id(bytes.fromhex(terms["deadline"]["public"])) == self._account:
-                self._penalty_day = self._genesis.day(entry.at_us)
+                self._penalty_day = self.genesis.day(entry.at_us)
         elif hold and change_micro:
             hold_id = terms["hold_id"].removesuffix(RENEWED)
             model, usage = self._books.trade(hold_id) or ("", Usage(0, 0, terms["tokens"]))
@@ -220,10 +221,17 @@ class Statement:
             if self._penalty_day and self._penalty_day >= self._since:
                 return False
         elif balance_micro != self._expected_micro:
-            self.sums[self._penalty_day or self._genesis.day(at_us), "", ""]["penalties"] += self._expected_micro - balance_micro
+            self.sums[self._penalty_day or self.genesis.day(at_us), "", ""]["penalties"] += self._expected_micro - balance_micro
         self._expected_micro = balance_micro
         self._penalty_day = ""
         return True
+
+    def summary(self, credits_per_unit: float) -> str:
+        totals: Counter[str] = Counter()
+        for (day, _, _), sums in self.sums.items():
+            if self._since <= day <= self._until:
+                totals.update(sums)
+        return worth.summary(totals, self._books.engine_costs(self._since, self._until), credits_per_unit)
 
     def rows(self, by: Sequence[str]) -> list[list[str]]:
         """Return the cells of each group: those of `by`, COUNTS and MONEY."""
@@ -308,6 +316,9 @@ def run(args: argparse.Namespace) -> int:
             _print_csv(statement, by, for_excel=args.excel)
             sys.stderr.writelines(statement.notes())
         else:
+            rate = asyncio.run(network_rate(args.config, data_dir, statement.genesis))
+            unknown = f"{data_dir} lacks the network's rate; for a summary in currency, start the node or name its --config\n\n"
+            sys.stdout.write(statement.summary(rate) if rate else unknown)
             _print_table(statement, by)
     return 0
 
@@ -365,6 +376,17 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
             partial(read_signed_by, client, url),
             partial(read_vouchers, client, url) if has_vouchers else None,
         )
+
+
+async def network_rate(config: Path | None, data_dir: Path, genesis: Genesis) -> float | None:
+    """Return the credits per unit of currency by the running node, or else by its folder; None if that does not say."""
+    with suppress(UserError):
+        return float(await control.command(data_dir, "credits_per_unit"))
+    if stored := stored_rate(data_dir, bytes.fromhex(genesis.public)):
+        return stored.credits_per_unit
+    if not (config or stored_overrides(data_dir)):
+        return None
+    return own_rate(command_settings(config, data_dir, ("market", "capacity.miss_cost")), with_policy=True)
 
 
 def ledger_file(data_dir: Path) -> Path:

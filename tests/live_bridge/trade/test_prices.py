@@ -8,13 +8,13 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge.config import TokenPrice, TradeSettings, load_terms
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.execution.attempt import INTERRUPTED, SUCCESS
 from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET
 from live_bridge.execution.request import RequestInfo
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.peers.delegation_server import Offer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.tables import NO_CAPACITY, OTHER_MODEL

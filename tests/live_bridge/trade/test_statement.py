@@ -16,7 +16,7 @@ from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.ledger.wallet import Wallet
-from live_bridge.trade import statement
+from live_bridge.trade import statement, worth
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
@@ -111,3 +111,15 @@ async def test_a_trade_at_price_0_is_in_both_statements(output_price):
         for owner, column in ((BUYER, "bought"), (SELLER, "sold")):
             [row], _ = await rows_of(pair, owner)
             assert (row[column], row["prompt_tokens"]) == ("2", "6")
+
+
+def test_the_summary_keeps_gpu_costs_in_currency_and_names_those_without_a_saving():
+    with closing(Books()) as books:
+        books.add_gpu_costs({"m": 800.0}, "2030-01-01")  # as 0.17.0 did
+        for day in "2030-01-02", "2030-01-02", "2030-02-01":
+            books.add_gpu_costs({"m": 300.0}, day, worth.EngineCosts(300.0, actual=3.0, always_on=5.0))  # at a former rate of 100
+        costs = books.engine_costs("", "2030-01-31")
+    totals = {"earned": 600e6, "spent": 160e6, "penalties": 40e6, "gpu_cost": 1400e6}
+    _, *amounts, note, _ = worth.summary(totals, costs, 400.0).splitlines()
+    assert [line.split()[-1] for line in amounts] == ["8.00", "1.50", "0.50", "12.00", "+5.00"]
+    assert "booked 2.00 of the GPU cost" in note

@@ -239,7 +239,7 @@ class Traders:
         return [(body["kind"], body["terms"], entry) for entry in entries for body in [json.loads(entry.body)]]
 
     async def end(self, ending, execution, engine, prompt, tokens):
-        """Let an execution end in one of the ways of docs/trade.md."""
+        """Let an execution end in one of the ways of docs/networks.md."""
         usage = {"prompt_tokens": prompt, "completion_tokens": tokens}
         words = [event({"choices": [{"text": " abc", "finish_reason": None}]})] * tokens
         last = event({"choices": [{"text": "", "finish_reason": "stop"}]}) + event({"choices": [], "usage": usage})
