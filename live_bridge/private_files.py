@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from live_bridge.errors import UserError
+from wwwserve.atomic_io import replace_file
 
 
 class WriteError(UserError, OSError):
@@ -29,12 +30,7 @@ def restore_private_modes(folder: Path) -> None:
 
 def write_private(path: Path, text: str) -> None:
     """Replace a file atomically and durably; only its owner can read it. Raises WriteError."""
-    part = path.with_name(f"{path.name}.next")
     try:
-        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        part.replace(path)
+        replace_file(path, text.encode(), mode=0o600)
     except OSError as error:
         raise WriteError(f"{path}: cannot be written: {error.strerror}; make room on its disk, or check its permissions") from None

@@ -30,9 +30,19 @@ def print_csv(rows: Sequence[Sequence[str]], *, has_byte_order_mark: bool) -> No
     csv.writer(sys.stdout, lineterminator="\n", quoting=csv.QUOTE_ALL).writerows(rows)
 
 
-def print_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> None:
-    """Align the first `text_columns` to the left, and the numbers after them to the right."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+def format_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> str:
+    """Align the first `text_columns` to the left, and the numbers after them to the right. No line is wrapped."""
+    from rich.console import Console  # a node that only serves does not load it
+    from rich.table import Column, Table
+
+    columns = (Column(justify="left" if index < text_columns else "right") for index in range(len(rows[0])))
+    table = Table.grid(*columns, padding=(0, 2))
     for row in rows:
-        cells = [(cell.ljust if column < text_columns else cell.rjust)(widths[column]) for column, cell in enumerate(row)]
-        sys.stdout.write("  ".join(cells) + "\n")
+        table.add_row(*row)
+    text = io.StringIO()
+    Console(file=text, width=sys.maxsize, color_system=None, markup=False, emoji=False, force_jupyter=False).print(table)
+    return "\n".join(line.rstrip() for line in text.getvalue().splitlines())
+
+
+def print_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> None:
+    print(format_table(rows, text_columns=text_columns), flush=True)

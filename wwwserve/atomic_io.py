@@ -1,25 +1,63 @@
 """Atomic file writes: a file appears complete or not at all, even if the process is killed."""
 
+import errno
 import json
 import os
 import re
-from collections.abc import Mapping
+import stat
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+_NO_ROOM = errno.ENOSPC, errno.EDQUOT, errno.EFBIG
 
-def write_whole(path: Path, content: bytes) -> None:
-    """Write a temporary file beside `path`, sync it, and rename it to `path`; make the folder if there is none."""
-    path.parent.mkdir(parents=True, exist_ok=True)
+
+class DiskFullError(OSError):
+    """A file does not fit on its disk, or within a quota."""
+
+    def __str__(self) -> str:
+        return f"{self.filename}: cannot be written ({self.strerror}); make room on its disk"
+
+
+@contextmanager
+def naming_full_disk(path: Path) -> Iterator[None]:
+    """Turn a write that finds no room into a DiskFullError. The system names no file then, so `path` says what is written."""
+    try:
+        yield
+    except OSError as error:
+        if isinstance(error, DiskFullError) or error.errno not in _NO_ROOM:
+            raise
+        raise DiskFullError(error.errno, error.strerror, error.filename or str(path)) from error
+
+
+def replace_file(path: Path, content: bytes, *, mode: int = 0o666, like: os.stat_result | None = None) -> None:
+    """Write a temporary file beside `path`, sync it, and rename it to `path`.
+
+    mode   before the umask
+    like   a file whose mode it gets instead, and whose owner where that is allowed
+    """
     temporary = path.with_name(f".{path.name}.{os.urandom(8).hex()}")  # hosts that share a folder may have equal process ids
     try:
-        with temporary.open("wb") as file:
+        with naming_full_disk(path), open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
+            if like:
+                os.fchmod(file.fileno(), stat.S_IMODE(like.st_mode))
+                with suppress(PermissionError):
+                    os.fchown(file.fileno(), like.st_uid, like.st_gid)
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
         os.replace(temporary, path)
     finally:
-        temporary.unlink(missing_ok=True)
+        with suppress(OSError):  # it is gone, unless the write has failed
+            temporary.unlink()
+
+
+def write_whole(path: Path, content: bytes) -> None:
+    """Make the folder if there is none, and replace the file. A node must not do that: its data folder may be an absent mount."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    replace_file(path, content)
 
 
 def write_results(path: Path, content: Mapping[str, Any]) -> None:

@@ -18,8 +18,9 @@ COMMANDS = {
     "evaluate": Command("wwwserve.agents.evaluation.evaluate", "evaluate policies on the same seeds of a scenario"),
     "plan": Command("wwwserve.plan.cli", "replay your fleet's traffic, and get the cheapest policy that meets your target"),
     "crossplay": Command("wwwserve.agents.evaluation.crossplay", "play different policies in one market"),
+    "exploit": Command("wwwserve.agents.exploit.run", "find what an owner gains by leaving a policy"),
     "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on a benchmark's tasks"),
-    "policies": Command("wwwserve.agents.policies.list_policies", "list the shipped policies, or verify them"),
+    "policies": Command("wwwserve.agents.evaluation.list_policies", "list the shipped policies, or verify them"),
     "record": Command(
         "wwwserve.agents.evaluation.record_episode", "write an episode's requests and simulated results, for `compare`"
     ),
@@ -40,6 +41,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the command line and return the exit status. A user's error prints one line and returns 2, without a traceback."""
     name, *arguments = (sys.argv[1:] if argv is None else argv) or ["--help"]
     with explained(f"wwwserve {name}"):
+        from wwwserve.atomic_io import DiskFullError
         from wwwserve.conf import ConfigError, suggest
 
         if name in {"-h", "--help"}:
@@ -54,5 +56,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         except ConfigError as error:
             print(f"wwwserve {name}: {error}", file=sys.stderr)
             return 2
+        except DiskFullError as error:
+            print(f"wwwserve {name}: {error}", file=sys.stderr)
+            return 1
         except KeyboardInterrupt:
             return 130

@@ -17,7 +17,7 @@ import wandb.errors
 from wandb.sdk import wandb_setup
 
 from wwwserve.conf import ConfigError
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 FINISH_TIMEOUT_S = 60.0
 """By default, wandb waits forever for a server that has become unreachable."""

@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import orjson
 
+from live_bridge.http.token_bucket import WINDOW_S, TokenBucket
 from live_bridge.http.types import JSON, Headers
-from live_bridge.token_bucket import WINDOW_S, TokenBucket
 from wwwserve.market.action import TIER_NAMES
 
 LONGEST_RETRY_S = 120

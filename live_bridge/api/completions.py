@@ -35,6 +35,7 @@ from live_bridge.execution.retry import best_error
 from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.http.server import Response, log_ids, send_error
+from live_bridge.http.token_bucket import TokenBucket
 from live_bridge.http.types import Request
 from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.reasons import REASONS
@@ -42,7 +43,6 @@ from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.scheduler.events import RequestFinished
-from live_bridge.token_bucket import TokenBucket
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 

@@ -1,18 +1,16 @@
 """`live_bridge keys`: adds, lists and removes the API keys in a node's file."""
 
 import argparse
-import os
 import secrets
-import shutil
 import sys
-from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
 from live_bridge.api.auth import NEVER, REVOKED, ApiKey, ApiKeysError, parse_key, read
 from live_bridge.config import NodeSettings
-from live_bridge.stored_settings import command_settings
+from live_bridge.node.stored_settings import command_settings
 from live_bridge.tables import print_table
+from wwwserve.atomic_io import replace_file
 from wwwserve.market.action import TIER_NAMES
 
 HEAD = ("name", "id", "valid until", "tier", "requests per minute", "tokens per minute")
@@ -81,14 +79,7 @@ def _remove(file: Path, name: str) -> None:
     kept = [line for line in lines if not _is_key_of(name, line)]
     if kept == lines:
         raise ApiKeysError(f"{file}: has no key with the name or id {name!r}; `live_bridge keys list` shows them")
-    target = file.resolve()
-    part = target.with_name(f"{target.name}.next")
-    part.touch(0o600)
-    part.write_bytes("".join(kept).encode())
-    shutil.copymode(target, part)
-    with suppress(PermissionError):  # the node may run as the file's owner
-        os.chown(part, target.stat().st_uid, target.stat().st_gid)
-    part.replace(target)
+    replace_file(file.resolve(), "".join(kept).encode(), mode=0o600, like=file.stat())  # the node may run as the file's owner
     count = len(lines) - len(kept)
     sys.stderr.write(f"removed {count} {'key' if count == 1 else 'keys'} of {name} from {file}\n")
 

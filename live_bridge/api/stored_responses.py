@@ -18,7 +18,7 @@ from live_bridge.execution.request import RESPONSES, BadRequestError, item_refer
 from live_bridge.execution.writers import Now, is_streamed
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 OWNERS_FILE = "response_owners.sqlite"
 MAX_IDS = 2_000_000

@@ -9,7 +9,7 @@ import orjson
 
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.prometheus import BadMetricError, MetricsPage
-from wwwserve.conf.roofline import GPUS
+from wwwserve.hardware.roofline import GPUS
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import MAX_BATCH
 

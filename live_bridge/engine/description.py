@@ -8,15 +8,15 @@ from typing import Any
 import orjson
 
 from live_bridge.config import DESCRIPTION_FILE, OF_ALL_ENGINES, NodeSettings, defaults, engine_profile
-from live_bridge.deployment.setup import ROUTER_POLICY
 from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
+from live_bridge.node.deployment.setup import ROUTER_POLICY
 from live_bridge.private_files import write_private
 from live_bridge.variables import as_written
 from wwwserve.agents.policies.registry import names_path
 from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.conf import YAML, with_value
-from wwwserve.conf.roofline import absolute, is_description
+from wwwserve.hardware.roofline import absolute, is_description
 from wwwserve.reserve_model import NAMED_RESERVES
 
 UNSTATED = {"policy": ROUTER_POLICY, AS_TRAINED: False}

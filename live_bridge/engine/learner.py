@@ -39,6 +39,7 @@ from live_bridge.engine.speed import (
 from live_bridge.observability.forecasts import SPEED, Comparison
 from live_bridge.scheduler.events import EngineMeasured
 from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.atomic_io import replace_file
 from wwwserve.conf import ConfigError
 from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.pacing import prompt_scale
@@ -293,6 +294,4 @@ class ProfileLearner:
     def _save(self, profile: EngineProfile) -> None:
         seqs, tokens = min(profile.max_num_seqs, MAX_BATCH), max(profile.max_num_batched_tokens, MAX_BATCH)  # as the simulator can
         values = asdict(replace(profile, max_num_seqs=seqs, max_num_batched_tokens=tokens))
-        part = self._path.with_suffix(".next")
-        part.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
-        part.replace(self._path)
+        replace_file(self._path, yaml.safe_dump(values, sort_keys=False).encode())

@@ -32,6 +32,7 @@ from live_bridge.http.connecting import AddressGuard
 from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
 from live_bridge.redaction import without_variables
 from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.text_encoding import encoding_of
 
 LOG = logging.getLogger(__name__)
 ANSWER_BYTES = 16 * 2**20
@@ -793,9 +794,12 @@ def engine_key(settings: NodeSettings) -> Headers:
         inherited = settings.engine.inherited_key
         return [(b"authorization", b"Bearer " + inherited)] if inherited else []
     try:
-        key = Path(path).read_text(encoding="ascii").strip()
+        content = Path(path).read_bytes()
+        key = content.decode(encoding_of(content)).strip()
     except (OSError, UnicodeDecodeError) as error:
         raise UserError(f"engine.api_key_file: {path}: cannot be read: {error}") from None
+    if not key.isascii():
+        raise UserError(f"engine.api_key_file: {path}: must hold a key of ASCII characters; remove the others")
     if not key or not key.isprintable():
         raise UserError(f"engine.api_key_file: {path}: must hold one key in one line, found {len(key.splitlines())} lines")
     return [(b"authorization", b"Bearer " + key.encode())]

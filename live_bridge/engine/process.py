@@ -22,7 +22,7 @@ from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.vllm_args import option_text
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 LOG = logging.getLogger(__name__)
 LOOK_S = 0.5

@@ -1,7 +1,7 @@
 """Finds what could make a request cost an executor more than its offer says. An offer names it, and the executor decides.
 
 Only known fields pass, since engines add new ones with each release. Those of vLLM 0.32 that are left out on purpose are listed
-in docs/security.md.
+in docs/node_reference.md.
 """
 
 import json

@@ -95,7 +95,7 @@ _CHECK_FOR_CRASH = Step(Action.CHECK_HEALTH, delay_s=0.5)
 
 
 def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: Candidates, budget: RetryBudget) -> Step:
-    """Return what to do with a request whose attempts have all failed. docs/http_api.md has the rules as a table."""
+    """Return what to do with a request whose attempts have all failed. docs/http_api.md has the rules."""
     last = attempts[-1]
     may_repeat = repeats(attempts) <= MAX_REPEATS
     if last.failure is Failure.BUSY and (may_repeat or not request.has_several_choices):

@@ -5,13 +5,12 @@ import re
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any, Self
+from typing import Self
 
-import asyncpg
+from psycopg import errors
 
 from live_bridge.ledger.chain import ChainEntry, TransactionReceipt
-from live_bridge.ledger.postgres_pool import FAULTS, SILENCE_S, FailoverPool, describe_fault
-from live_bridge.ledger.postgres_url import parse_url
+from live_bridge.ledger.postgres_pool import FAULTS, SILENCE_S, Connection, FailoverPool, describe_fault
 from live_bridge.ledger.sqlite import (
     ACCOUNTS,
     COLUMNS,
@@ -68,13 +67,13 @@ _LOCK = "LOCK TABLE journal IN EXCLUSIVE MODE"
 _USED = "SELECT journal.* FROM journal JOIN unnest($1::text[], $2::bigint[]) AS asked (account, sequence) USING (account, sequence)"
 
 
-async def _begin(db: Any, statements: str) -> None:
+async def _begin(db: Connection, statements: str) -> None:
     """Begin a transaction, and retry while its lock is taken."""
     deadline_s = time.monotonic() + COMMAND_S
     while True:
         try:
             await db.execute(statements)
-        except asyncpg.LockNotAvailableError:
+        except errors.LockNotAvailable:
             if time.monotonic() > deadline_s:
                 raise
             await db.execute("ROLLBACK")
@@ -85,7 +84,7 @@ async def _begin(db: Any, statements: str) -> None:
 class PostgresStore:
     """Reads and writes through a small connection pool; caches nothing between batches."""
 
-    def __init__(self, pool: Any, source: str, settings: str = "") -> None:
+    def __init__(self, pool: FailoverPool, source: str, settings: str = "") -> None:
         """Use `connect` instead."""
         self._pool = pool
         self._source = source
@@ -111,23 +110,18 @@ class PostgresStore:
             "tcp_keepalives_idle": "5s",  # a host that dies in the middle of a statement does not count as idle
             "tcp_keepalives_interval": "5s",
         }
-        try:
-            url = parse_url(dsn)
-            pool = FailoverPool(url, CONNECTIONS, must_write=make)
-        except ValueError as error:
-            raise StoreError(f"ledger.dsn: cannot connect: {error}") from error
+        pool = FailoverPool(CONNECTIONS, must_write=make)
         # per transaction, since a pooler refuses them at start-up, and may share the session with other clients
         set_locally = "".join(f"SET LOCAL {name} = '{value}';" for name, value in settings.items())
         store = cls(pool, f"PostgreSQL schema {schema}", set_locally)
         async with AsyncExitStack() as on_failure:
             on_failure.push_async_callback(store.close)
             try:
-                await pool.server()
-            except FAULTS as error:
-                suspects = ", ".join([*url.option_names, "user and database"])
-                raise StoreError(
-                    f"ledger.dsn: cannot connect: {error}; is PostgreSQL running, and are {suspects} right?"
-                ) from error
+                await pool.open(dsn)
+            except ValueError as error:
+                raise StoreError(f"ledger.dsn: cannot connect: {error}; correct the URL") from error
+            except ConnectionError as error:
+                raise StoreError(f"ledger.dsn: cannot connect: {error}; is PostgreSQL running, and is the URL right?") from error
             if make:
                 await store._make(schema)
             on_failure.pop_all()
@@ -136,15 +130,15 @@ class PostgresStore:
     async def _make(self, schema: str) -> None:
         """Create the tables, unless they are there: a user without the right to create any can use those of somebody else."""
         async with self._transaction(lock=f"SELECT pg_advisory_xact_lock({_TURN})") as db:
-            if await db.fetchval("SELECT to_regclass($1)", f"{schema}.journal") is not None:
+            if await db.fetch("SELECT 1 WHERE to_regclass($1) IS NOT NULL", f"{schema}.journal"):
                 return
-            if await db.fetchval("SELECT to_regnamespace($1)", schema) is None:
+            if await db.fetch("SELECT 1 WHERE to_regnamespace($1) IS NULL", schema):
                 await db.execute(f"CREATE SCHEMA {schema}")
             for statement in TABLES:
                 await db.execute(statement.replace("INTEGER", "BIGINT").replace("BLOB", "BYTEA").replace(") STRICT", ")"))
 
     @asynccontextmanager
-    async def _transaction(self, *, readonly: bool = False, lock: str = "") -> AsyncIterator[Any]:
+    async def _transaction(self, *, readonly: bool = False, lock: str = "") -> AsyncIterator[Connection]:
         """Run the block in one transaction.
 
         readonly   read from one snapshot
@@ -158,10 +152,9 @@ class PostgresStore:
                 await _begin(db, begin)
                 yield db
                 await db.execute("COMMIT")
-        except asyncpg.InsufficientPrivilegeError as error:
-            raise StoreError(
-                f"{self._source}: {error}; GRANT CREATE to the user of ledger.dsn, or create the tables as another"
-            ) from error
+        except errors.InsufficientPrivilege as error:
+            advice = "GRANT CREATE to the user of ledger.dsn, or create the tables as another"
+            raise StoreError(f"{self._source}: {error.diag.message_primary}; {advice}") from error
         except FAULTS as error:
             raise StoreError(f"{self._source}: {describe_fault(error)}") from error
 
@@ -169,7 +162,7 @@ class PostgresStore:
         async with self._transaction(lock=_LOCK) as db:
             row = await db.fetchrow("SELECT * FROM journal WHERE place = 0")
             if row is None:
-                await db.execute(_APPEND, *entry_row(entry))
+                await db.execute(_APPEND, entry_row(entry))
         return entry if row is None else entry_from(row)
 
     async def write(
@@ -186,7 +179,7 @@ class PostgresStore:
             self._committed_place = batch.entries[-1].place
         return receipts
 
-    async def _read(self, db: Any, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int]) -> Batch:
+    async def _read(self, db: Connection, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int]) -> Batch:
         last = last_entry(await db.fetchrow(LAST), self._source)
         if last.place < self._committed_place:
             _LOG.error(
@@ -245,9 +238,9 @@ class PostgresStore:
         async with self._transaction(readonly=True) as db:
             last = last_entry(await db.fetchrow(LAST), self._source)
             rows = [AccountRow(*row) for row in await db.fetch(f'{ACCOUNTS} ORDER BY account COLLATE "C"')]
-            # the driver's cursor would leave a prepared statement in a pooler's session
             await db.execute(f'DECLARE all_holds NO SCROLL CURSOR FOR {HOLDS} ORDER BY hold_id COLLATE "C"')
-            while page := await db.fetch("FETCH 100 FROM all_holds", timeout=COMMAND_S):
+            db.extra_wait_s = COMMAND_S - SILENCE_S
+            while page := await db.fetch("FETCH 100 FROM all_holds"):
                 take([HoldRow(*row) for row in page])
             return last, rows
 

@@ -1,1 +1,1 @@
-"""Invite-only networks: members, encrypted links between them, relays, and the takeover of the ledger (docs/live.md)."""
+"""Invite-only networks: members, encrypted links between them, relays, and the takeover of the ledger (docs/networks.md)."""

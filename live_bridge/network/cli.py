@@ -5,9 +5,9 @@ import asyncio
 from dataclasses import asdict
 
 from live_bridge.config import load_terms
-from live_bridge.control import add_node_arguments, print_answer
 from live_bridge.errors import UserError
-from live_bridge.stored_settings import data_folder
+from live_bridge.node.control import add_node_arguments, print_answer
+from live_bridge.node.stored_settings import data_folder
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

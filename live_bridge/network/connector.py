@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from live_bridge import control, factory
 from live_bridge.api.router import Router
 from live_bridge.config import NETWORK_FILE, NodeSettings, is_pool
 from live_bridge.context import NodeContext
@@ -28,6 +27,7 @@ from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.retry import Retrier, report_clone
+from live_bridge.node import control, factory
 from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient
 from live_bridge.peers.clones import CloneError, UrlCloneCheck
 from live_bridge.peers.delegation_client import DelegationClient

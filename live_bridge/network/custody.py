@@ -10,7 +10,6 @@ from pathlib import Path
 
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
-from live_bridge.factory import ledger_error
 from live_bridge.http.types import HttpError
 from live_bridge.identity import Identity, load
 from live_bridge.ledger.api import LedgerApi
@@ -27,6 +26,7 @@ from live_bridge.network.approvals import VoucherApprovals
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.mesh import Mesh
 from live_bridge.network.replica import Replica
+from live_bridge.node.factory import ledger_error
 from live_bridge.private_files import write_private
 
 LEDGER_KEY = "/members/v1/ledger-key"

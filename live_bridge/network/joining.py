@@ -14,7 +14,6 @@ import yaml
 
 from live_bridge.config import LEFT_FILE, NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
 from live_bridge.errors import SettingsError, UserError
-from live_bridge.factory import ledger_error, prepare_data_dir
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.local import open_ledger
@@ -27,6 +26,7 @@ from live_bridge.network.leaving import archive_network, has_left
 from live_bridge.network.mesh import locate
 from live_bridge.network.retry import MAX_BACKOFF_S
 from live_bridge.network.roster import NEWER_TERMS, Grant, Member, Roster
+from live_bridge.node.factory import ledger_error, prepare_data_dir
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError, parse
 from live_bridge.private_files import write_private

@@ -6,7 +6,6 @@ from collections import Counter
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
-from live_bridge import control
 from live_bridge.config import NETWORK_FILE
 from live_bridge.errors import UserError
 from live_bridge.identity import load
@@ -20,6 +19,7 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.vouchers import PresentedVoucher
 from live_bridge.network.leaving import has_left, journal_id, mark_as_left, removal_advice
 from live_bridge.network.roster import Roster
+from live_bridge.node import control
 from live_bridge.tables import printable
 from live_bridge.trade.books import Books
 from live_bridge.trade.debts import format_money, plan_payments

@@ -7,7 +7,6 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from live_bridge import factory
 from live_bridge.api.router import Router
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
@@ -31,6 +30,7 @@ from live_bridge.network.leaving import mark_as_left, removal_advice
 from live_bridge.network.mesh import Mesh
 from live_bridge.network.retry import report_clone
 from live_bridge.network.roster import Roster
+from live_bridge.node import factory
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership, forget_peer, forget_peers
 from live_bridge.trade.clearing import Clearing

@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 from live_bridge.api.owner_key import owner_key
 from live_bridge.config import NodeSettings, is_loopback, is_url
 from live_bridge.errors import UserError
-from live_bridge.factory import authorities
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import Headers, parse_url
 from live_bridge.identity import load
+from live_bridge.node.factory import authorities
 
 KEY_VARIABLE = "WWWSERVE_KEY"
 

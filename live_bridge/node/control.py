@@ -16,8 +16,8 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response, send_error
 from live_bridge.http.types import Request
+from live_bridge.node.stored_settings import data_folder
 from live_bridge.private_files import write_private
-from live_bridge.stored_settings import data_folder
 
 CONTROL = "control"
 """File in the data folder with the port and the key."""

@@ -16,18 +16,12 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Any
 
-from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
-from live_bridge.deployment.loading import Deployment, load_deployment
-from live_bridge.deployment.market import store_market
-from live_bridge.deployment.protections import record_protections
-from live_bridge.deployment.reloading import reload_deployment
-from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.fleet import EngineManager
@@ -39,6 +33,13 @@ from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
 from live_bridge.ledger.chain import Genesis
 from live_bridge.network.connector import SETTLING_S, LocalParts, NetworkConnector
+from live_bridge.node import control, factory, hang_up
+from live_bridge.node.deployment.loading import Deployment, load_deployment
+from live_bridge.node.deployment.market import store_market
+from live_bridge.node.deployment.protections import record_protections
+from live_bridge.node.deployment.reloading import reload_deployment
+from live_bridge.node.deployment.user_code import are_unchanged, fresh_imports
+from live_bridge.node.storage import Storage
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.json_logs import LEVELS, redact
 from live_bridge.observability.metrics import NodeMetrics
@@ -55,7 +56,6 @@ from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
-from live_bridge.storage import Storage
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
 from live_bridge.trade.rate_follower import RateFollower
@@ -66,7 +66,7 @@ from wwwserve.market.rng import derive_key
 if TYPE_CHECKING:
     from live_bridge.network.joining import PendingJoin
 
-VERSION = "0.17.0"
+VERSION = "0.18.0"
 LOG = logging.getLogger(__name__)
 MOST_NAMES = 1000
 LOOK_UP_S = 2.0

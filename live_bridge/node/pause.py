@@ -2,7 +2,7 @@
 
 import argparse
 
-from live_bridge.control import add_node_arguments, print_answer
+from live_bridge.node.control import add_node_arguments, print_answer
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

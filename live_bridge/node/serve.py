@@ -10,18 +10,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from live_bridge.config import FIRST, NETWORK_FILE, NodeSettings, given_keys, merged_settings, setting_docs, with_agreed_settings
-from live_bridge.deployment.market import check_nothing_is_owed
-from live_bridge.deployment.protections import check_protections
-from live_bridge.deployment.setup import completed, node_settings
 from live_bridge.event_loop import raise_open_file_limit, run_loop
-from live_bridge.memory import releasing_memory
+from live_bridge.node.deployment.market import check_nothing_is_owed
+from live_bridge.node.deployment.protections import check_protections
+from live_bridge.node.deployment.setup import completed, node_settings
+from live_bridge.node.memory import releasing_memory
 from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 from wwwserve.games import OPEN
 
 if TYPE_CHECKING:
     from live_bridge.network.joining import PendingJoin
-    from live_bridge.node import Node
+    from live_bridge.node.node import Node
 
 OPTIONS = {
     "--policy": "policy",
@@ -136,8 +136,8 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _build_node(args: argparse.Namespace) -> "Node":
-    from live_bridge.deployment.network_market import market_of_network
-    from live_bridge.node import Node
+    from live_bridge.node.deployment.network_market import market_of_network
+    from live_bridge.node.node import Node
 
     owners = merged_settings(args.config, overrides(args))
     chosen = given_keys(args.config, overrides(args))
@@ -170,9 +170,9 @@ def _enrol(args: argparse.Namespace, owners: NodeSettings, chosen: set[str]) -> 
 
 
 def _check_as_member(args: argparse.Namespace) -> None:
-    from live_bridge.deployment.loading import load_deployment
     from live_bridge.network.joining import check_agreed_settings
     from live_bridge.network.roster import Roster
+    from live_bridge.node.deployment.loading import load_deployment
 
     settings = node_settings(args.config, overrides(args))
     check_agreed_settings(settings, load_deployment(settings, 0).terms, Roster.load(Path(settings.data_dir)))

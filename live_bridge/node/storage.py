@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from live_bridge.factory import INCARNATION_FILE
+from live_bridge.node.factory import INCARNATION_FILE
 from live_bridge.observability.faults import NetworkProblems, disk_fault
 from live_bridge.private_files import WriteError, write_private
 from live_bridge.trade.books import DAMAGED_PREFIX

@@ -16,8 +16,8 @@ from live_bridge.config import (
     given_keys,
     merged_settings,
 )
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.variables import as_written
 from wwwserve.conf import flatten
 

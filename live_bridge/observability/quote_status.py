@@ -1,6 +1,6 @@
 """Which quote a node has, and what keeps a learned one from working as in its training."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from live_bridge.scheduler.view import SchedulerView
@@ -13,10 +13,12 @@ _NO_DEMAND = 0.001
 """Share of the market's tokens below which a tier counts as missing; a moving average never reaches 0."""
 
 
-def quote_status(view: SchedulerView, name_of: Callable[[str], str]) -> dict[str, Any]:
+def quote_status(view: SchedulerView, name_of: Callable[[str], str], card: Mapping[str, Any]) -> dict[str, Any]:
+    """`card` is that of the policy. A quote from drawn markets has also met markets that lack a tier."""
+    needs_tiers = not (card.get("config") or {}).get("drawn_markets")
     alive = view.peers_with_status(membership.ALIVE)
     peers = [peer for peer in alive if view.forces_formula(peer)]
-    tiers = _missing_tiers(view) if len(peers) < len(alive) else []
+    tiers = _missing_tiers(view) if needs_tiers and len(peers) < len(alive) else []
     warnings = []
     if peers:
         names = ", ".join(map(name_of, peers[:_LISTED])) + (f" and {len(peers) - _LISTED} more" if peers[_LISTED:] else "")

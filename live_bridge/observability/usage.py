@@ -6,12 +6,12 @@ from collections import Counter, defaultdict
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from live_bridge.command_client import KEY_VARIABLE, command_client, node_url
 from live_bridge.config import NodeSettings
-from live_bridge.control import add_node_arguments
 from live_bridge.errors import UserError
 from live_bridge.http.types import HttpError
-from live_bridge.stored_settings import command_settings
+from live_bridge.node.command_client import KEY_VARIABLE, command_client, node_url
+from live_bridge.node.control import add_node_arguments
+from live_bridge.node.stored_settings import command_settings
 from live_bridge.tables import attainment_text, print_table, printable
 
 MOST_BYTES = 64 << 20

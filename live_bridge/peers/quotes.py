@@ -15,12 +15,12 @@ from live_bridge.engine.learner import learns
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.server import Response
+from live_bridge.http.token_bucket import TokenBucket
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer, details_of, other_terms, wants_congestion
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import AskQuotes, Congestion, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
-from live_bridge.token_bucket import TokenBucket
 from live_bridge.trade.asks import Ask, read_ask
 from wwwserve.market.autoscaler.placement import EXPERIENCE_S
 from wwwserve.market.quotes import CANNOT_QUOTE

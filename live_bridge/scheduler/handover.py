@@ -9,7 +9,7 @@ from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.scheduler.events import HandedOver
 from live_bridge.scheduler.policy_runner import PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
-from wwwserve.agents.policies.handover import Standby
+from wwwserve.agents.policies.registry import OPEN_POLICY
 
 _LOG = logging.getLogger(__name__)
 _MAX_NAMED = 5
@@ -59,7 +59,7 @@ class Handover:
         if self._policy_runner.standby is None:
             return None
         return {
-            "to": Standby.name,
+            "to": OPEN_POLICY,
             "engines": self._engines(),
             "explanation": self._explanation(),
             "count": self._count,
@@ -79,6 +79,6 @@ class Handover:
         inputs = self._watch.report()["policy_inputs"]["outside"]
         named = ", ".join(inputs[:_MAX_NAMED]) + (f" and {len(inputs) - _MAX_NAMED} more" if len(inputs) > _MAX_NAMED else "")
         return (
-            f"the default provider ({Standby.name}) decides{which} until the inputs of {self._policy_runner.name} "
+            f"the default provider ({OPEN_POLICY}) decides{which} until the inputs of {self._policy_runner.name} "
             f"are back within its training: {named}"
         )

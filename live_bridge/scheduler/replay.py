@@ -11,8 +11,8 @@ from typing import Any, NamedTuple, cast
 
 import numpy as np
 
-from live_bridge.deployment.version import Version
 from live_bridge.errors import UserError
+from live_bridge.node.deployment.version import Version
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.demand_refunds import (
     Charge,
@@ -38,6 +38,7 @@ from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTabl
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, OPEN_POLICY
 from wwwserve.market.autoscaler.state import FleetState
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
@@ -66,6 +67,7 @@ def header(scheduler: Scheduler, policy: str, decision_interval_s: float, seed: 
         "format": FORMAT,
         "state_revision": STATE_REVISION,
         "policy": policy,
+        "standby": OPEN_POLICY,
         "decision_interval_s": decision_interval_s,
         "seed": seed,
         "state": dump((scheduler, asked)),
@@ -156,6 +158,7 @@ class PolicyReplayer:
         """
         self._as_then = name, head["decision_interval_s"], head["seed"]
         self._recorded = head.get("policy_version", {})
+        self._standby_name = head.get("standby", FORMER_OPEN_POLICY)
         self._loads, state = asked
         self._policy = self._load(scheduler)
         self._chosen: list[Any] | None = None
@@ -184,7 +187,7 @@ class PolicyReplayer:
             self._policy.policy.reset(self._as_then[1])
         handed_over = [engine.index for engine in scheduler.engines if engine.node.handed_over]
         if handed_over and self._standby is None:
-            self._standby = standby_for(self._policy, scheduler.config.terms)
+            self._standby = standby_for(self._policy, scheduler.config.terms, self._standby_name)
         action, _, others = ask(player_of(self._policy, scheduler.seen, self._standby, handed_over), *scheduler.seen)
         self._chosen = None if action is None else [*action, *others]
 

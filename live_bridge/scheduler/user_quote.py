@@ -5,8 +5,8 @@ import logging
 import math
 from dataclasses import dataclass
 
-from live_bridge.deployment.user_code import import_user_code
 from live_bridge.errors import UserError
+from live_bridge.node.deployment.user_code import import_user_code
 from wwwserve.market.payment import Sale
 from wwwserve.market.quote_function import QuoteError, UserQuote, checked_call
 from wwwserve.market.quotes import QuoteFeatures

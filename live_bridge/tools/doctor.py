@@ -14,10 +14,8 @@ from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
 
-from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.command_client import command_client, node_url
 from live_bridge.config import (
     DNS_PREFIX,
     MAX_REPLICAS,
@@ -31,11 +29,6 @@ from live_bridge.config import (
     load_terms,
     merged_settings,
 )
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.network_market import market_of_network
-from live_bridge.deployment.protections import check_protections
-from live_bridge.deployment.setup import completed
-from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.description import UNSTATED
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved
@@ -54,13 +47,20 @@ from live_bridge.http.types import ConnectFailed, HttpError, parse_url
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json
 from live_bridge.ledger.store import StoreError
+from live_bridge.node import factory, serve
+from live_bridge.node.command_client import command_client, node_url
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.network_market import market_of_network
+from live_bridge.node.deployment.protections import check_protections
+from live_bridge.node.deployment.setup import completed
+from live_bridge.node.deployment.version import Version, reserve_version
+from live_bridge.node.stored_settings import data_folder, stored_overrides, working_directory
 from live_bridge.observability.faults import disk_fault
 from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.peers.mismatches import breaks_trade, describe_terms, shared_settings
 from live_bridge.redaction import without_secrets
-from live_bridge.stored_settings import data_folder, stored_overrides, working_directory
 from live_bridge.tools.cluster import hardware
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
@@ -443,8 +443,8 @@ class Doctor:
                 raise UserError(text) if breaks_trade(ours, theirs) else CheckWarning(text)
 
     async def _members(self) -> str:
-        from live_bridge.control import command
         from live_bridge.network.invites import Token
+        from live_bridge.node.control import command
 
         for token in self._settings.join:
             Token.decode(token)

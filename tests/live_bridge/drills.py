@@ -24,10 +24,10 @@ from typing import NamedTuple
 import yaml
 
 from live_bridge import cli
-from live_bridge.control import command
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
+from live_bridge.node.control import command
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, RunningNodes, market_file

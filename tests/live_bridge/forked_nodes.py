@@ -9,13 +9,21 @@ from typing import Any
 
 from live_bridge import cli
 from live_bridge.config import load_profile, load_terms
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import LocalCluster, NodeProcess
 
 COMMAND = (sys.executable, "-m", "live_bridge")
 FORKS = get_context("forkserver")
 FORKS.set_forkserver_preload(
-    ["live_bridge.node", "live_bridge.serve", "live_bridge.ledger.sqlite", "encodings.idna", "numpy.ma", "uvloop", __name__]
+    [
+        "live_bridge.node.node",
+        "live_bridge.node.serve",
+        "live_bridge.ledger.sqlite",
+        "encodings.idna",
+        "numpy.ma",
+        "uvloop",
+        __name__,
+    ]
 )
 PREPARED = node_settings(None, {}), load_terms("paper"), load_profile("cpu_tiny")
 """Settings of each kind: pydantic prepares a kind when the first is checked."""

@@ -13,11 +13,11 @@ from typing import Any, Self
 
 import yaml
 
-from live_bridge.command_client import CommandClient
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Headers, HttpError, Request
 from live_bridge.ledger.chain import from_json
+from live_bridge.node.command_client import CommandClient
 from live_bridge.tools.cluster.local_cluster import NodeProcess, node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 

@@ -10,10 +10,10 @@ from unittest.mock import AsyncMock, Mock
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, load_terms
 from live_bridge.context import NodeContext
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided

@@ -41,12 +41,12 @@ def body_of(clients, number):
 async def play(seed, folder):
     from live_bridge.clock import Clock
     from live_bridge.config import load_profile
-    from live_bridge.deployment.setup import node_settings
     from live_bridge.engine.fake import requests, server
     from live_bridge.http.client import HttpClient
     from live_bridge.http.server import HttpServer
     from live_bridge.http.types import JSON
-    from live_bridge.node import Node
+    from live_bridge.node.deployment.setup import node_settings
+    from live_bridge.node.node import Node
     from wwwserve.market.capacity import BUDGET, goodput_tps
 
     clients, draw, profile = draw_clients(seed), random.Random(seed), load_profile(PROFILE)

@@ -14,9 +14,10 @@ from typing import Any
 
 import pytest
 
-from live_bridge import cli, serve
+from live_bridge import cli
 from live_bridge.config import defaults, flatten, setting_docs
 from live_bridge.http.types import HttpError
+from live_bridge.node import serve
 from tests.live_bridge.real_nodes import Engine, running_nodes
 from wwwserve.conf import ConfigError
 

@@ -12,7 +12,6 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from live_bridge import serve
 from live_bridge.config import (
     AT_ONCE,
     NodeSettings,
@@ -25,7 +24,8 @@ from live_bridge.config import (
     reloaded_settings,
     setting_docs,
 )
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node import serve
+from live_bridge.node.deployment.setup import node_settings
 from wwwserve.conf import ConfigError
 
 ROOT = Path(__file__).parents[2]

@@ -6,7 +6,7 @@ import platform
 import pytest
 
 from benchmarks.measure import resident_bytes
-from live_bridge.memory import INTERVAL_S, releasing_memory
+from live_bridge.node.memory import INTERVAL_S, releasing_memory
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 
 

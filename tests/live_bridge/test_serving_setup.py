@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 import yaml
 
-from live_bridge import serve
 from live_bridge.config import QUOTES_MARK, load_terms
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.market import store_market
-from live_bridge.deployment.reloading import reload_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_settings
 from live_bridge.engine.limits import limits_for
-from live_bridge.stored_settings import stored_overrides
+from live_bridge.node import serve
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.market import store_market
+from live_bridge.node.deployment.reloading import reload_deployment
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.stored_settings import stored_overrides
 from live_bridge.tools import local_market
 from live_bridge.tools.cluster import cluster_config
 from tests.live_bridge.api.sites import site
@@ -75,6 +75,7 @@ def in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ("--policy ppo_router --as-trained", "open", 0.005, 20, "fallback", 0),
         ("--policy ppo_router --public h:1", "open", 0.005, 20, "fallback", 0),
         ("--policy ppo_router capacity.as_trained=false", "open", 0.005, 20, None, 0),
+        ("--policy ppo_node", "open", 0.005, 20, None, 0),
         ("--policy ppo_provider_v4", "open", 0.005, 20, None, 0),
         ("--policy ppo_provider_v4 capacity.target_attainment=0.9", "open", 0.005, 20, None, None),
         ("--policy ppo_selfish", "elastic", 0.005, 20, None, 0),
@@ -100,7 +101,13 @@ def test_the_setup_of_serve(line, market, miss_cost, interval_s, reserve, min_ru
 
 @pytest.mark.parametrize(
     ("line", "hands_over"),
-    [("ppo_waves", True), ("ppo_waves capacity.as_trained=false", False), ("ppo_provider_v4", False), ("pricing_rule", False)],
+    [
+        ("ppo_waves", True),
+        ("ppo_waves capacity.as_trained=false", False),
+        ("ppo_node", False),
+        ("ppo_provider_v4", False),
+        ("pricing_rule", False),
+    ],
 )
 def test_a_named_policy_hands_over_to_the_default_provider(line: str, hands_over: bool) -> None:
     deployment = load_deployment(served(f"--policy {line} --advertise http://h:1"), 0)
@@ -145,9 +152,9 @@ def test_a_local_market_refuses_cards_that_disagree_unless_it_is_given() -> None
 @pytest.mark.parametrize(
     ("line", "market", "policy"),
     [
-        ("", "open", "ppo_provider_v4"),
-        ("--scenario tiny", "open", "ppo_provider_v4"),
-        ("--engine vllm --launch-model m", "open", "ppo_provider_v4"),
+        ("", "open", "ppo_node"),
+        ("--scenario tiny", "open", "ppo_node"),
+        ("--engine vllm --launch-model m", "open", "ppo_node"),
         ("market=elastic", "elastic", "ppo_selfish"),
         ("market=pool", "pool", "ppo_general"),
         ("--policy ppo_wwwserve", "wwwserve", "ppo_wwwserve"),

@@ -5,24 +5,24 @@ import pytest
 
 from live_bridge.config import NETWORK_FILE, merged_settings
 from live_bridge.engine.state_file import STATE_FILE, StateFile
-from live_bridge.factory import INCARNATION_FILE, next_incarnation
+from live_bridge.node.factory import INCARNATION_FILE, next_incarnation
+from live_bridge.node.storage import Storage
 from live_bridge.observability.faults import NetworkProblems
-from live_bridge.storage import Storage
 from live_bridge.trade.books import FILE, Books, OpenEscrow
+from tests.live_bridge.full_disk import unwritable
 
 
 @pytest.mark.parametrize("content", [b"", b"garbage" * 100])
 async def test_damaged_books_are_kept_and_named_once_the_folder_can_be_written(tmp_path, content):
     (tmp_path / FILE).write_bytes(content)
     (tmp_path / INCARNATION_FILE).write_bytes(content)
-    (obstacle := tmp_path / f"{INCARNATION_FILE}.next").mkdir()
     problems = NetworkProblems(Mock())
     with closing(Books.detached()) as books:
-        storage = Storage(tmp_path, next_incarnation(tmp_path), Mock(open_books=books.attach), problems, AsyncMock())
-        await storage.open()
+        with unwritable(tmp_path / INCARNATION_FILE):
+            storage = Storage(tmp_path, next_incarnation(tmp_path), Mock(open_books=books.attach), problems, AsyncMock())
+            await storage.open()
         assert "disk" in problems.faults_by_check()
         assert not storage.is_open.is_set() and not books.add_gpu_costs({"m": 1.0})
-        obstacle.rmdir()
         await storage.open()
         assert storage.is_open.is_set() and books.add_gpu_costs({"m": 1.0})
     [kept] = tmp_path.glob(f"*/{FILE}")

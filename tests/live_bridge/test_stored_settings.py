@@ -10,12 +10,12 @@ import pytest
 
 from live_bridge import cli
 from live_bridge.config import DESCRIPTION_FILE, load_terms
-from live_bridge.deployment.market import store_market
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_engine, describe_settings
 from live_bridge.errors import UserError
 from live_bridge.ledger import rate
-from live_bridge.stored_settings import command_settings, stored_overrides
+from live_bridge.node.deployment.market import store_market
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.stored_settings import command_settings, stored_overrides
 from tests.live_bridge.real_nodes import Engine, running_nodes
 
 

@@ -8,8 +8,8 @@ import yaml
 from live_bridge import redaction, variables
 from live_bridge.config import DESCRIPTION_FILE, merged_settings
 from live_bridge.engine.description import describe_engine, describe_settings
+from live_bridge.node.stored_settings import command_settings, stored_overrides
 from live_bridge.redaction import without_secrets
-from live_bridge.stored_settings import command_settings, stored_overrides
 from live_bridge.tools.cluster.cluster_config import _read_engines
 from live_bridge.variables import Variables, as_written
 from wwwserve.conf import ConfigError

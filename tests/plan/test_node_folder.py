@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import yaml
 
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from tests.live_bridge.engine.deployments import SCALED, Deployment, node_of
 from tests.live_bridge.engine.machines import Machine, virtual_node

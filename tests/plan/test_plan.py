@@ -9,7 +9,7 @@ import yaml
 
 from benchmarks.plan import latency
 from benchmarks.plan.models import QWEN_30B
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from tests.model_files import write_model
 from wwwserve.agents.policies.policy import load
 from wwwserve.cli import main
@@ -69,7 +69,7 @@ def test_training_exports_a_policy_that_has_seen_only_the_earlier_half(tmp_path,
     monkeypatch.setenv("WANDB_MODE", "offline")
     assert main(["plan", log, *FLAGS, "--train", "2", "--output", str(tmp_path)]) == 0
     plan = json.loads((tmp_path / "plan.json").read_text())
-    assert "trained" in plan["rows"] and load(tmp_path / "training" / "fine_tuned") and list(tmp_path.rglob("*.wandb"))
+    assert "trained" in plan["rows"] and load(tmp_path / "training" / "fine_tuned") and not list(tmp_path.rglob("*.wandb"))
     assert sum(len(np.load(file)) for file in tmp_path.glob("training/window-*/*.npy")) <= plan["requests"] / 2 + 1
     assert plan["scored_share_trained_on"] == pytest.approx(0.5, abs=0.01) and "not held out" in capsys.readouterr().out
 
@@ -93,7 +93,7 @@ def test_training_exports_a_policy_that_has_seen_only_the_earlier_half(tmp_path,
 )
 def test_bad_input_gets_one_line(tmp_path, log, capsys, flags, cause):
     assert main(["plan", log, *flags, "--output", str(tmp_path / "out")]) == 2
-    [line] = [line for line in capsys.readouterr().err.splitlines() if not (line.startswith("compiling") or line.endswith("%"))]
+    [line] = [line for line in capsys.readouterr().err.splitlines() if not line.startswith("compiling")]
     assert cause in line
 
 

@@ -3,7 +3,7 @@
 import re
 from typing import Any
 
-from wwwserve.conf.validation import ConfigError
+from wwwserve.errors import ConfigError
 
 _UNGATED = ("gpt2", "gptj", "gpt_neox", "gpt_bigcode", "opt", "phi", "starcoder2", "nemotron", "nemotron_h")
 """Model types whose MLP has two matrices instead of three."""

@@ -11,7 +11,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from wwwserve.conf.validation import ConfigError
+from wwwserve.errors import ConfigError
 
 MALFORMED = (ValueError, TypeError, LookupError, AttributeError, RuntimeError, ArithmeticError, re.error)
 """What JSON of an unexpected form can raise."""

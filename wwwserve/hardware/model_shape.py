@@ -4,10 +4,10 @@ import re
 from collections import Counter
 from dataclasses import dataclass
 
-from wwwserve.conf.architecture import Architecture
-from wwwserve.conf.checkpoint import MALFORMED, Checkpoint, malformed, read_checkpoint
-from wwwserve.conf.quantization import WEIGHT_BYTES, Quantization
-from wwwserve.conf.validation import ConfigError
+from wwwserve.errors import ConfigError
+from wwwserve.hardware.architecture import Architecture
+from wwwserve.hardware.checkpoint import MALFORMED, Checkpoint, malformed, read_checkpoint
+from wwwserve.hardware.quantization import WEIGHT_BYTES, Quantization
 
 _TOLERATED_RATIO = 1.15
 """Between the sizes by the checkpoint and by its config."""

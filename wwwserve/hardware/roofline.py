@@ -1,4 +1,4 @@
-"""Estimates a serving profile from a description, GPU:MODEL[:KEY=VALUE...]. docs/serving.md explains the coefficients."""
+"""Estimates a serving profile from a description, GPU:MODEL[:KEY=VALUE...]. docs/market.md explains the coefficients."""
 
 import difflib
 import re
@@ -9,8 +9,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, TypeAdapter, ValidationError
 
-from wwwserve.conf.model_shape import ModelShape, read_shape
-from wwwserve.conf.validation import ConfigError, warn_once
+from wwwserve.errors import ConfigError, warn_once
+from wwwserve.hardware.model_shape import ModelShape, read_shape
 
 EXAMPLE = "h100:meta-llama/Llama-3.3-70B-Instruct:tp=4"
 MEMORY_UTILIZATION = 0.92

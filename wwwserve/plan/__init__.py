@@ -1,1 +1,1 @@
-"""`wwwserve plan`: replays the history of a fleet on its simulated twin, and recommends a policy (docs/plan.md)."""
+"""`wwwserve plan`: replays the history of a fleet on its simulated twin, and recommends a policy (docs/check.md)."""

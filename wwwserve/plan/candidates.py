@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.policies.autoscalers import Autoscaler
-from wwwserve.agents.policies.fleet_rules import FloorOnly
+from wwwserve.agents.baselines.autoscalers import Autoscaler
+from wwwserve.agents.baselines.fleet_rules import FloorOnly
+from wwwserve.agents.baselines.schedule import Schedule
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.registry import TARGET_POLICY
-from wwwserve.agents.policies.schedule import Schedule
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import T
 from wwwserve.envs.sim.fleets import goodput_rps

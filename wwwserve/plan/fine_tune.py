@@ -33,6 +33,7 @@ def fine_tune(folder: Path, fleet: Fleet, requests: Requests, span_s: float, sec
         raise ConfigError("--train: the earlier half of the history has too few requests to learn from; record for longer")
     overrides = [
         *(f"env={files[0]}", f"mixture={json.dumps(files[1:])}", "agents=ppo_fleet", "name=fine_tuned"),
+        "tracking=none",  # the scenarios are the user's log
         *("curve_seeds=0", "eval_seeds=2", f"agents.time_limit_s={seconds}", "agents.networks=4", "agents.minibatch=4096"),
         *("agents.schedule=constant", "agents.learning_rate=0.0003", f"agents.warm_start={TARGET_POLICY}"),
     ]

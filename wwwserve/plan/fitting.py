@@ -11,7 +11,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.engine import speed
-from wwwserve.conf import ConfigError, roofline
+from wwwserve.conf import ConfigError
+from wwwserve.hardware import roofline
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import EngineProfile
 from wwwserve.plan.candidates import all_on, balanced

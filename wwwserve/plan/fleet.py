@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from live_bridge.engine.speed import COSTS
-from wwwserve.conf import ConfigError, load_checked, merge, names, read_yaml, roofline, validate
-from wwwserve.envs.scenario import FrontDoor
+from wwwserve.conf import ConfigError, load_checked, merge, names, read_yaml, validate
+from wwwserve.hardware import roofline
+from wwwserve.limits import FrontDoor
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import MAX_BATCH, EngineProfile
@@ -260,8 +261,8 @@ def objectives_of(slo_s: Any, ttft_s: Any, tpot_s: Any) -> dict[int, Objective]:
 
 def from_config(file: Path, folder: Path | None = None) -> Fleet:
     """Read a node's settings; all of its engines count."""
-    from live_bridge.deployment.setup import node_settings
     from live_bridge.engine.description import describe_engine, describe_settings
+    from live_bridge.node.deployment.setup import node_settings
 
     settings = node_settings(file, {}, needs_secrets=False)
     written = read_yaml(file)

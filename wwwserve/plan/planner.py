@@ -7,12 +7,13 @@ from pathlib import Path
 import numpy as np
 
 from wwwserve.conf import ConfigError
+from wwwserve.envs.scenario import TOLERATED_CUT
 from wwwserve.plan.candidates import KEDA, Comparison, Row
 from wwwserve.plan.fitting import TOLERATED_ERROR, Fit
 from wwwserve.plan.fleet import Fleet
 from wwwserve.plan.history import HOUR_S, Growth, History, Part, growth_of, percent
 from wwwserve.plan.stress import Check, StressTest, cheapest_that_holds
-from wwwserve.plan.twin import MONTH_S
+from wwwserve.plan.twin import MONTH_S, context_tokens, cut_share
 
 HEADROOM = 0.2
 _PROFILE_ADVICE = "Check the model, the GPUs and their number, or measure a profile with `live_bridge calibrate`"
@@ -67,13 +68,19 @@ def recorded_cost(history: History, fleet: Fleet) -> float | None:
 
 
 def _defects(plan: Plan) -> list[str]:
+    defects = list(plan.history.defects)
+    if (lost := cut_share(plan.fleet, plan.history.requests)) > TOLERATED_CUT:
+        defects.append(
+            f"The twin lacks {100.0 * lost:.0f} % of the prompt or output tokens, since its smallest KV cache holds "
+            f"{context_tokens(plan.fleet):,}. Describe the engines that served these requests with --engines."
+        )
     if plan.fit.is_too_fast:
         cause = f"it is more than {100.0 * TOLERATED_ERROR:g} % faster than your engines were, and no fit explains that"
     elif plan.fit.has_hit_bound:
         cause = "your engines' speed differs from their profile by more than a fit may correct"
     else:
-        return plan.history.defects
-    return [*plan.history.defects, f"The twin is off: {cause}. {_PROFILE_ADVICE}."]
+        return defects
+    return [*defects, f"The twin is off: {cause}. {_PROFILE_ADVICE}."]
 
 
 def _without_headroom(plan: Plan, failed: Check | None) -> Plan:

@@ -1,4 +1,4 @@
-"""Reads a request log of any length in blocks: a trace of docs/scenarios.md, or LiteLLM's spend logs."""
+"""Reads a request log of any length in blocks: a trace of docs/formats.md, or LiteLLM's spend logs."""
 
 import csv
 import gc
@@ -354,6 +354,7 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
         log.left_out["that repeat the id and time of another"] = len(requests) - len(firsts)
         requests = requests[np.sort(firsts)]
     requests = in_order(requests)
+    traces.refuse_rounded_times(requests["arrival_s"], header[log.arrival_column], form)
     if not is_linked:
         _invent_sessions(requests)
         _share_prompts(requests)

@@ -16,6 +16,7 @@ import numpy as np
 import yaml
 from numpy.typing import NDArray
 
+from wwwserve.agents.evaluation.episodes import play_steps
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import profiles, scenario, terms
@@ -69,6 +70,14 @@ def context_tokens(fleet: Fleet) -> int:
     return BLOCK_TOKENS * min(engine.profile.kv_blocks for engine in fleet.engines)
 
 
+def cut_share(fleet: Fleet, requests: Requests) -> float:
+    """Return the share of prompt or of output tokens, whichever is larger, that the twin's KV cache cannot hold."""
+    context = context_tokens(fleet)
+    longest = min(int(requests["output_tokens"].max()), context // 2)
+    limits = {"prompt_tokens": context - longest, "output_tokens": longest}
+    return max(1.0 - float(np.minimum(requests[name], limit).sum() / requests[name].sum()) for name, limit in limits.items())
+
+
 def _trace(requests: Requests, context: int, *, has_sessions: bool) -> NDArray[np.float64]:
     output = np.minimum(requests["output_tokens"], context // 2)
     prompt = np.minimum(requests["prompt_tokens"], context - output)
@@ -86,7 +95,7 @@ def _workloads(fleet: Fleet, requests: Requests, tiers: list[int]) -> dict[str, 
     for tier in tiers:
         name, longest = TIER_NAMES[tier], int(requests["output_tokens"][requests["tier"] == tier].max(initial=1))
         workloads[name] = {"lengths": "conversation", "max_tokens": min(longest, 100_000), "service_tier": name}
-        workloads[name] |= fleet.objectives[tier]._asdict()
+        workloads[name] |= fleet.objectives[tier]._asdict() | {"truncate": True}  # `planner` judges `cut_share`
         if len(tiers) > 1:
             workloads[f"{name}_of_others"] = workloads[name] | {"weight": 0}
     return workloads
@@ -143,10 +152,7 @@ def write_scenario(folder: Path, fleet: Fleet, requests: Requests, span_s: float
 def _steps(market: BatchedMarket, policy: LoadedPolicy) -> Iterator[NDArray[Any]]:
     """Play an episode; after each decision, yield how many requests have been attained and missed since the one before."""
     policy.install(market)
-    player = policy.player_in(market)
-    player.reset(INTERVAL_S)
-    for _ in range(market.steps_per_episode):
-        market.step(player.act(market.observations[0], market.masks[0].reshape(market.providers, -1)))
+    for _ in play_steps(market, policy):
         yield market.reward_parts[0, :, :2].sum(axis=0)
 
 

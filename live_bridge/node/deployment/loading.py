@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.config import TERMS_FILE, NodeSettings, defaults, load_terms
-from live_bridge.deployment.policy_warnings import policy_warnings
-from live_bridge.deployment.user_code import read_sources
-from live_bridge.deployment.version import Version, policy_version, reserve_version
 from live_bridge.errors import UserError
+from live_bridge.node.deployment.policy_warnings import policy_warnings
+from live_bridge.node.deployment.user_code import read_sources
+from live_bridge.node.deployment.version import Version, policy_version, reserve_version
 from live_bridge.peers.gossip import load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy, standby_for
 from live_bridge.scheduler.user_quote import import_payment_rule

@@ -4,10 +4,10 @@ import asyncio
 from contextlib import suppress
 
 from live_bridge.config import NodeSettings
-from live_bridge.deployment.market import has_joined_by_url
 from live_bridge.errors import UserError
-from live_bridge.factory import authorities
 from live_bridge.http.client import HttpClient
+from live_bridge.node.deployment.market import has_joined_by_url
+from live_bridge.node.factory import authorities
 from live_bridge.peers.client import AddressPolicy
 from live_bridge.peers.gossip import fetch_all_peer_info
 from live_bridge.peers.mismatches import shipped_market_in

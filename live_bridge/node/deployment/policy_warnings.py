@@ -5,8 +5,8 @@ import shlex
 from collections.abc import Iterator
 
 from live_bridge.config import ELASTIC_POLICY, NodeSettings, is_pool, load_terms
-from live_bridge.deployment.setup import advised_policy
 from live_bridge.ledger.chain import LEDGER_TERMS
+from live_bridge.node.deployment.setup import advised_policy
 from wwwserve.agents.policies.policy import LoadedPolicy, card_of
 from wwwserve.agents.policies.registry import CLASS, FORMULA, split_quote
 from wwwserve.agents.policies.serving_setup import MISS_COST, default_miss_cost

@@ -7,8 +7,8 @@ from operator import attrgetter
 from pathlib import Path
 
 from live_bridge.config import NETWORK_FILE, PROTECTIONS_FILE, NodeSettings, defaults
-from live_bridge.deployment.market import last_settings
 from live_bridge.errors import SettingsError
+from live_bridge.node.deployment.market import last_settings
 from live_bridge.private_files import write_private
 from wwwserve.conf import flatten
 

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 
 from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart, reloaded_settings
-from live_bridge.deployment.loading import Deployment, load_deployment
-from live_bridge.deployment.protections import in_force
 from live_bridge.engine.monitor import engine_key
 from live_bridge.errors import UserError
-from wwwserve.conf.validation import warn_once
+from live_bridge.node.deployment.loading import Deployment, load_deployment
+from live_bridge.node.deployment.protections import in_force
+from wwwserve.errors import warn_once
 
 
 def reload_deployment(initial: Deployment, read_settings: Callable[[], NodeSettings], seed: int) -> tuple[Deployment, list[str]]:

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.config import NodeSettings, given_keys, merged_settings
-from live_bridge.deployment.market import choose_market
-from live_bridge.deployment.user_code import import_user_code
+from live_bridge.node.deployment.market import choose_market
+from live_bridge.node.deployment.user_code import import_user_code
 from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
 from wwwserve.agents.policies.serving_setup import (
     AS_TRAINED,
@@ -110,7 +110,7 @@ def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
         (terms.payment and settings.capacity.miss_cost and settings.capacity.target, OPEN.policy),
         (terms.payment and settings.capacity.miss_cost, OPEN.policy_without_target),
         (settings.may_release, settings.capacity.default_policy),
-        (not terms.quote_peers, f"policies_trained/{DISPATCH.policy}"),
+        (not terms.quote_peers, DISPATCH.policy),
     )
     return next((policy for applies, policy in rows if applies), ROUTER_POLICY)
 

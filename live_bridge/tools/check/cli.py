@@ -15,7 +15,6 @@ from pathlib import Path
 
 import yaml
 
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.engine.process import MADE_PYTHON, LaunchError, try_lock
 from live_bridge.engine.prometheus import MetricsError
@@ -23,8 +22,10 @@ from live_bridge.errors import UserError
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import load_policy
+from live_bridge.tables import format_table, print_table
 from live_bridge.tools.calibration.probe import ProbeError
 from live_bridge.tools.check import demand, engines, fine_tuning, planning, sizing
 from live_bridge.tools.check.experiment import Experiment, FineTuning, read_cluster
@@ -114,18 +115,12 @@ def run(args: argparse.Namespace) -> int:
     for role, flagged in summary.behaviour.items():
         print(behaviour.verdict(summary.name(role), flagged))
         if flagged:
-            print(*_aligned(behaviour.table(flagged, summary.label("real"))), sep="\n")
-    print("", report.WHO_DECIDED, *_aligned(summary.decision_table()), *summary.reserve_notes(), sep="\n")
+            print_table(behaviour.table(flagged, summary.label("real")), text_columns=1)
+    print("", report.WHO_DECIDED, format_table(summary.decision_table(), text_columns=1), *summary.reserve_notes(), sep="\n")
     print(f"wrote {args.out / 'report.html'}", flush=True)
     if not args.no_wandb:
         print(report.log_to_wandb(summary, page, experiment.folder))
     return 0
-
-
-def _aligned(rows: list[list[str]]) -> Iterator[str]:
-    width = max(len(row[0]) for row in rows)
-    for name, *cells in rows:
-        yield name.ljust(width) + "".join(cell.rjust(len(heading) + 2) for heading, cell in zip(rows[0][1:], cells, strict=True))
 
 
 def _set_up(args: argparse.Namespace) -> Experiment:

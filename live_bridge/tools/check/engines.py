@@ -31,8 +31,8 @@ from live_bridge.tools.cluster.hardware import Gpu, Hardware, Placement, gpus_pe
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from live_bridge.tools.cluster.real_engines import POLL_S, Server, settings_of
 from wwwserve.conf import ConfigError
-from wwwserve.conf.roofline import GPUS, derive_profile, is_description, with_options
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
+from wwwserve.hardware.roofline import GPUS, derive_profile, is_description, with_options
 from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
 CONTEXT = 2048

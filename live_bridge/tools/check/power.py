@@ -7,6 +7,8 @@ a bootstrap interval would be too narrow for so few.
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.evaluation.statistics import student_quantile
+
 Array = NDArray[np.float64]
 VERDICTS = {1: "better", 0: "undecided", -1: "worse"}
 MAX_POWER = 0.85
@@ -17,10 +19,8 @@ _RESAMPLES, _EXPERIMENTS = 100, 300
 
 
 def _half_width(samples: Array, level: float) -> Array:
-    from scipy.special import stdtrit
-
     count = samples.shape[-1]
-    return np.asarray(stdtrit(count - 1, (1 + level) / 2) * samples.std(axis=-1, ddof=1) / np.sqrt(count))
+    return np.asarray(student_quantile(count - 1, (1 + level) / 2) * samples.std(axis=-1, ddof=1) / np.sqrt(count))
 
 
 def interval(samples: Array, level: float = LEVEL) -> tuple[float, float, float]:

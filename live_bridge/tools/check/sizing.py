@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 import yaml
 
+from live_bridge.tables import print_table
 from live_bridge.tools.check.experiment import TARGET_RULE, Experiment
 from live_bridge.tools.check.power import power
 from live_bridge.tools.traffic.scenario import EpisodeError
@@ -217,10 +218,8 @@ def table(designs: Sequence[Design]) -> list[list[str]]:
 
 def announce(experiment: Experiment, designs: Sequence[Design]) -> Design:
     """Print the candidates and the choice among them. Raises DeclinedError."""
-    rows = table(designs)
     print(f"Simulated, {' minus '.join(experiment.names)} per episode:")
-    for row in rows:
-        print("".join(cell.rjust(len(heading) + 2) for heading, cell in zip(rows[0], row, strict=True)), flush=True)
+    print_table(table(designs), text_columns=0)
     design = choose(experiment, designs)
     print(design.target_note, f"Plan: {design}.", sep="\n", flush=True)
     if not design.is_decisive:

@@ -15,25 +15,25 @@ from typing import Any, NamedTuple
 import yaml
 
 from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
 from live_bridge.http.client import HttpClient
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.redaction import without_secrets, without_variables
 from live_bridge.tools.cluster.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.single_engine import refuse_replica_sets
 from live_bridge.tools.traffic.scenario import Episode, ProviderSpec, simulate
 from live_bridge.variables import Variables, as_written
-from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, names_path, policy_of_provider
+from wwwserve.agents.policies.registry import folder_of, is_shipped, names_path, policy_of_provider
 from wwwserve.agents.policies.serving_setup import NODE_WORD, OF_LIMITS, PolicyCard, local_market_setup
 from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
+from wwwserve.limits import ADVISED
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.reserve import HEADROOM
-from wwwserve.served_limits import ADVISED
 
 USUAL_PREDICTOR = {"length_predictor": None, "length_forecast_sigma": 0.5}
 """As in conf/env/_base.yaml."""
@@ -343,7 +343,7 @@ def can_sleep(url: str) -> bool:
 def _is_general(card: PolicyCard) -> bool:
     """Whether it is a shipped policy of the open market: those were trained on many scenarios, or on the default one."""
     folder = folder_of(card.name)
-    return folder is not None and folder.resolve().parent == (ROOT / FOLDER).resolve() and card.sets_prices
+    return folder is not None and is_shipped(folder) and card.sets_prices
 
 
 def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:

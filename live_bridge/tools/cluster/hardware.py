@@ -35,10 +35,10 @@ from live_bridge.engine.vllm_args import (
 )
 from live_bridge.errors import UserError
 from wwwserve.conf import ConfigError
-from wwwserve.conf.checkpoint import read_checkpoint
-from wwwserve.conf.model_shape import names_experts, read_shape
-from wwwserve.conf.roofline import MEMORY_UTILIZATION, Parallelism
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
+from wwwserve.hardware.checkpoint import read_checkpoint
+from wwwserve.hardware.model_shape import names_experts, read_shape
+from wwwserve.hardware.roofline import MEMORY_UTILIZATION, Parallelism
 
 INSTALL = (
     f"run `make vllm` in a clone, and give {MADE_PYTHON} as --python or engine.python. "

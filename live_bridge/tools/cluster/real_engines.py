@@ -9,7 +9,6 @@ from typing import Any
 
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.driver import SLEEP_ADVICE, EngineDriver
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.process import check_paced, launch_args
@@ -17,6 +16,7 @@ from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe, ProbeError
 from live_bridge.tools.cluster import hardware

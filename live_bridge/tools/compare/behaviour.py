@@ -14,6 +14,7 @@ from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools.cluster.local_cluster import STATE_BYTES
+from wwwserve.agents.evaluation.statistics import student_quantile
 from wwwserve.market.observation import CAPACITY_TABLE, FLEET_VERSION, OBSERVATION_TABLE, PRICE_TABLE, SIZE_BY_VERSION
 
 Array = NDArray[np.float64]
@@ -95,12 +96,10 @@ class EntryDifference:
 
 def differences(episodes: Sequence[Observations]) -> list[EntryDifference]:
     """Return the entries outside a prediction interval of the replays, with Bonferroni's correction; the farthest first."""
-    from scipy.special import stdtrit
-
     simulated, live = map(np.array, zip(*(episode.means() for episode in episodes), strict=True))
     count, replays, entries = simulated.shape
     variance = simulated.var(axis=1, ddof=1).mean(axis=0) * (1 / replays + 1 / live.shape[1]) / count
-    bounds = MIN_DIFFERENCE + stdtrit(count * (replays - 1), 1 - FALSE_ALARMS / (2 * entries)) * np.sqrt(variance)
+    bounds = MIN_DIFFERENCE + student_quantile(count * (replays - 1), 1 - FALSE_ALARMS / (2 * entries)) * np.sqrt(variance)
     columns = simulated.mean(axis=(0, 1)).tolist(), live.mean(axis=(0, 1)).tolist(), bounds.tolist()
     rows = map(EntryDifference, INDEX, *columns)
     return sorted((row for row in rows if row.excess > 1.0), key=lambda row: -row.excess)

@@ -118,6 +118,7 @@ def simulate_until_due(config: ClusterConfig, policies: Sequence[str], replays: 
     horizon_s = episode.decision_interval_s * math.ceil(due_s / episode.decision_interval_s)
     sys.stderr.write(f"no deadline lies within env.horizon_s={episode.horizon_s:g}, so the run is watched for {horizon_s:g} s\n")
     longer = (*config.scenario, f"env.arrivals_until_s={episode.arrivals_until_s}", f"env.horizon_s={horizon_s}")
+    longer += (f"env.max_idle_s={horizon_s}",)
     return simulate_until_due(config._replace(scenario=longer), policies, replays)
 
 

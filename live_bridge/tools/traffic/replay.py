@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from live_bridge.clock import Clock
-from live_bridge.deployment.setup import node_settings
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import AuditFailure, audit_url
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster import real_engines
 from live_bridge.tools.cluster.cluster_config import READY_S, STOP_S, ClusterConfig, write_node_configs
 from live_bridge.tools.cluster.local_cluster import ClusterError, LocalCluster, NodeProcess, NodeState, states_of, tail, wealth_of

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from live_bridge.command_client import CommandClient
-from live_bridge.deployment.setup import node_settings
 from live_bridge.http.client import HttpClient
-from live_bridge.node import Node
+from live_bridge.node.command_client import CommandClient
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.node import Node
 from live_bridge.scheduler.events import RequestFinished
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import EVENTS, JSON, NEVER, PATIENCE_S, Engine, RunningNodes, market_file

@@ -8,11 +8,11 @@ import pytest
 
 from live_bridge.api.browser_guard import foreign_host
 from live_bridge.api.owner_key import is_owner_key, owner_key
-from live_bridge.command_client import KEY_VARIABLE, CommandClient
 from live_bridge.config import defaults, merged_settings
 from live_bridge.errors import UserError
 from live_bridge.http.types import Request
 from live_bridge.identity import Identity
+from live_bridge.node.command_client import KEY_VARIABLE, CommandClient
 from tests.live_bridge.api.sites import site, until
 from tests.live_bridge.serving import serving
 from wwwserve.conf import ConfigError

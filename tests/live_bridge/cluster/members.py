@@ -10,17 +10,17 @@ from pathlib import Path
 
 import orjson
 
-from live_bridge import control
 from live_bridge.clock import Clock
 from live_bridge.config import engine_profile
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, send_error
 from live_bridge.ledger import cli as ledger_cli
 from live_bridge.network.joining import enrol
-from live_bridge.node import Node
-from live_bridge.stored_settings import command_settings
+from live_bridge.node import control
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.node import Node
+from live_bridge.node.stored_settings import command_settings
 from live_bridge.trade import credit_cli, statement
 from live_bridge.trade.books import Books
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
 
 SETTINGS = {"policy": "ppo_router", "capacity.as_trained": True, "engine.kind": "fake"}
 

@@ -10,15 +10,15 @@ import pytest
 import yaml
 
 from live_bridge.config import DESCRIPTION_FILE, LEFT_FILE, NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, merged_settings
-from live_bridge.deployment.market import check_nothing_is_owed, store_market
-from live_bridge.deployment.network_market import market_of_network
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.own_ledger import KEY, NEW_KEY
 from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.network.joining import enrol
+from live_bridge.node.deployment.market import check_nothing_is_owed, store_market
+from live_bridge.node.deployment.network_market import market_of_network
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.api.sites import site, until
 from tests.live_bridge.deployment.helpers import reloaded
@@ -61,12 +61,12 @@ async def as_released(folder, last, ledger=None):
         (STOPPABLE, "open", "ppo_fleet_v2"),
         (STOPPABLE | {"capacity.miss_worth_s": 10}, "open", "ppo_fleet"),
         (STOPPABLE | {"capacity.miss_cost": 1}, "open", "ppo_provider_v2"),
-        (STOPPABLE | {"market": "open"}, "open", "ppo_provider_v4"),
-        (STOPPABLE | {"advertise": "http://127.0.0.1:9000"}, "open", "ppo_provider_v4"),
-        (STOPPABLE | {"join": ["http://127.0.0.1:9001"]}, "open", "ppo_provider_v4"),
-        (STOPPABLE | PUBLIC, "open", "ppo_provider_v4"),
+        (STOPPABLE | {"market": "open"}, "open", "ppo_node"),
+        (STOPPABLE | {"advertise": "http://127.0.0.1:9000"}, "open", "ppo_node"),
+        (STOPPABLE | {"join": ["http://127.0.0.1:9001"]}, "open", "ppo_node"),
+        (STOPPABLE | PUBLIC, "open", "ppo_node"),
         (STOPPABLE | {"market": "pool"}, "pool", "ppo_fleet_v2"),
-        ({"market": "wwwserve"}, "wwwserve", "policies_trained/ppo_wwwserve"),
+        ({"market": "wwwserve"}, "wwwserve", "ppo_wwwserve"),
         (PUBLIC | {"policy": "paper"}, "open", "paper"),
         (PUBLIC | {"policy": "ppo_selfish"}, "elastic", "ppo_selfish"),
         (PUBLIC | {"policy": "ppo_fleet_v2"}, "open", "ppo_fleet_v2"),
@@ -81,7 +81,7 @@ async def test_a_node_on_its_own_stays_so_until_its_owner_sets_a_market(tmp_path
     _, first = await run_once(tmp_path)
     assert settings_in(tmp_path, STOPPABLE).policy == "ppo_fleet_v2"
     assert await run_once(tmp_path, market="open") == ("open", first)
-    assert settings_in(tmp_path, STOPPABLE).policy == "ppo_provider_v4"
+    assert settings_in(tmp_path, STOPPABLE).policy == "ppo_node"
 
 
 async def test_a_folder_that_nobody_else_uses_takes_other_terms_and_keeps_them(tmp_path):

@@ -9,8 +9,9 @@ from hashlib import sha256
 import pytest
 import yaml
 
-from live_bridge import cli, hang_up, serve
+from live_bridge import cli
 from live_bridge.config import AT_ONCE, CapacitySettings, TradeSettings
+from live_bridge.node import hang_up, serve
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in

@@ -9,16 +9,16 @@ from hashlib import sha256
 import pytest
 import yaml
 
-from live_bridge import serve
-from live_bridge.command_client import node_url
 from live_bridge.config import DESCRIPTION_FILE, load_profile, merged_settings
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.protections import check_protections, record_protections
-from live_bridge.deployment.reloading import reload_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_settings
 from live_bridge.engine.monitor import WRONG_KEY
 from live_bridge.errors import SettingsError, UserError
+from live_bridge.node import serve
+from live_bridge.node.command_client import node_url
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.protections import check_protections, record_protections
+from live_bridge.node.deployment.reloading import reload_deployment
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools import doctor
 from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in
 from tests.live_bridge.real_nodes import Engine, running_nodes

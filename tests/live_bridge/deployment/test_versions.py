@@ -10,9 +10,9 @@ from dataclasses import asdict
 
 import pytest
 
-from live_bridge.deployment import user_code
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment import user_code
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler.event_log import read
 from live_bridge.tools.doctor import examine
 from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, torn

@@ -8,9 +8,9 @@ from typing import Any
 from unittest.mock import Mock
 
 from live_bridge.clock import Clock
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.pool import EnginePool
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, calm, running_nodes
 

@@ -9,13 +9,13 @@ from unittest.mock import AsyncMock, Mock, patch
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.periodic import PeriodicTasks, every
 from live_bridge.engine.process import DeepGemmFallback
 from live_bridge.errors import UserError
 from live_bridge.execution.assignment import Local
 from live_bridge.http.types import ConnectFailed
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from tests.live_bridge.schedulers import PATIENT, context, fail, runner_of, scheduler
 

@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from live_bridge import serve
-from live_bridge.control import command
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.driver import LAUNCH_LOG, EngineDriver
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.node import serve
+from live_bridge.node.control import command
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from live_bridge.tools.cluster.local_cluster import reserve_ports

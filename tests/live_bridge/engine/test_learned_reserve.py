@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.reserve import HISTORY_FILE, LearnedReserve
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.capacity import capacity_report
 from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler import events as on
@@ -15,7 +15,7 @@ from tests.live_bridge.engine.machines import Machine, virtual_node
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.schedulers import STAKE, ReserveNode
 from wwwserve.conf import ConfigError
-from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.limits import OwnerLimits
 from wwwserve.market.market_config import MICRO
 from wwwserve.reserve_model import ReserveModel, linear_rule
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from live_bridge.config import load_profile
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.paced.pace import Chunk, Pace, StepClock, lag_warning, step_s
 from live_bridge.engine.process import LaunchError, check_paced, launch_args
+from live_bridge.node.deployment.setup import node_settings
 from wwwserve.conf import ConfigError
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 PROFILE = load_profile("l40s_qwen3_4b")
 BATCH = [Chunk(1, 999, is_decode=True), Chunk(2000, 500, is_decode=False)]

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from live_bridge.config import MAX_REPLICAS
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.replicas.discovery import ReplicaMonitor
 from live_bridge.engine.speed import ROUGH, Measured
 from live_bridge.errors import UserError
+from live_bridge.node.deployment.setup import node_settings
 from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.engine.deployments import SCALED, Deployment, node_of
 from tests.live_bridge.engine.virtual_clock import in_virtual_time

@@ -10,12 +10,12 @@ import pytest
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.learner import FILE, RELEASED_TRIAL_S, RIVAL_TRIAL_S, SETTLED, SETTLED_S, TRIAL_S, ProfileLearner
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.speed import Measured, fit
 from live_bridge.execution.attempt import CANCELLED, SUCCESS, Attempt
+from live_bridge.node.deployment.setup import node_settings
 from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.schedulers import runner_of, scheduler
 from wwwserve.market import engine_model

@@ -10,11 +10,11 @@ import sys
 import pytest
 
 from benchmarks.measure import resident_bytes
-from live_bridge.deployment.setup import node_settings
-from live_bridge.factory import limits_of
 from live_bridge.http.parser import Refusal, split_target
 from live_bridge.http.server import HELD_BYTES, fixed_headers
 from live_bridge.http.types import LIMITS
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.factory import limits_of
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.http.raw_sockets import CHUNKED, GET, HEAD, HOST, echo, front, post, settled, until
 from tests.live_bridge.serving import serving

@@ -98,7 +98,7 @@ class Relay:
             while data := await reader.read(65536):
                 if self.silent_at and self.silent_at in data:
                     self.silent.set()
-                if not self.silent.is_set():
+                if not (self.silent.is_set() or writer.is_closing()):
                     writer.write(data)
 
 

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from live_bridge.cli import main as command
-from live_bridge.deployment.setup import node_settings
 from live_bridge.ledger import sqlite
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.local import LocalLedger, open_ledger
@@ -19,6 +18,7 @@ from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.sqlite import SqliteStore, backup
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
+from live_bridge.node.deployment.setup import node_settings
 
 from .helpers import accepted, hold, ledger_on, opened, paid
 

@@ -1,11 +1,13 @@
 """The PostgreSQL store's URLs, failover and poolers, against real servers."""
 
 import asyncio
-import socket
+import subprocess
+import sys
+import traceback
 import uuid
 from contextlib import suppress
 
-import asyncpg
+import psycopg
 import pytest
 
 from live_bridge.cli import main
@@ -13,7 +15,7 @@ from live_bridge.ledger import postgres as store_module
 from live_bridge.ledger import postgres_pool
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.postgres import PostgresStore
-from live_bridge.ledger.postgres_url import parse_url
+from live_bridge.ledger.postgres_pool import parse_url
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Pay
 from wwwserve.market.market_config import MICRO
@@ -47,86 +49,103 @@ def tcp_url(*relays):
 
 
 async def sql(server, query):
-    db = await asyncpg.connect(url_of(server), statement_cache_size=0)
-    try:
-        return await db.fetchval(query)
-    finally:
-        await db.close()
+    async with await psycopg.AsyncConnection.connect(url_of(server), autocommit=True) as db:
+        cursor = await db.execute(query)
+        return (await cursor.fetchone())[0] if cursor.description else None
 
 
 async def until(condition):
     async with asyncio.timeout(30):
         while True:
-            with suppress(StoreError, asyncpg.UndefinedTableError):
+            with suppress(StoreError, psycopg.errors.UndefinedTable):
                 if await condition():
                     return
             await asyncio.sleep(0.02)
 
 
-@pytest.mark.parametrize(
-    ("rest", "hosts"),
-    [
-        ("a:1,b/db", [("a", 1), ("b", 5432)]),
-        ("a,b/db?port=7", [("a", 7), ("b", 7)]),
-        ("me:p?#:w@[::1]:1,[::2]", [("::1", 1), ("::2", 5432)]),
-        ("/db?host=a,::1&port=,2", [("a", 5432), ("::1", 2)]),
-        ("?host=a:1,b:2&user=me@example", [("a", 1), ("b", 2)]),
-        ("%2Frun%2Fpg:1/db", [("/run/pg", 1)]),
-        ("a,b/db?hostaddr=127.0.0.1,::1", [("127.0.0.1", 5432), ("::1", 5432)]),
-    ],
-)
-def test_host_lists_are_parsed_like_libpq(rest, hosts):
-    assert parse_url(f"postgresql://{rest}").hosts == hosts
+def test_a_node_does_not_import_the_driver():
+    code = "import sys, live_bridge.node, live_bridge.ledger.cli; sys.exit('psycopg' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_the_url_overrides_the_service_file_which_overrides_the_environment(tmp_path, monkeypatch):
-    (tmp_path / "services").write_text("[ledger]\nhost=a,b\nconnect_timeout=9\n")
-    for name, value in {"PGSERVICEFILE": str(tmp_path / "services"), "PGHOST": "c", "PGPORT": "7"}.items():
-        monkeypatch.setenv(name, value)
-    url = parse_url("postgresql://?service=ledger&connect_timeout=3&password=a%2Bb%26")
-    assert (url.hosts, url.connect_timeout_s, url.driver_options) == ([("a", 7), ("b", 7)], 3, {"password": "a+b&"})
+async def test_libpq_options_reach_the_server(server):
+    options = "connect_timeout=30&keepalives_idle=7&target_session_attrs=primary&options=-c%20work_mem%3D7MB"
+    store = await PostgresStore.connect(f"{url_of(server)}&{options}", make=False)
+    async with store._transaction() as db:
+        assert await db.fetchrow("SHOW work_mem") == ("7MB",)
+    await store.close()
 
 
-async def test_libpq_options_reach_the_socket_and_the_server(server):
-    options = (
-        "connect_timeout=30&keepalives=1&keepalives_idle=7&keepalives_interval=2&keepalives_count=4&tcp_user_timeout=9000"
-        "&target_session_attrs=primary&load_balance_hosts=random&sslmode=prefer&channel_binding=prefer&gssencmode=disable"
-        "&application_name=books&fallback_application_name=other&options=-c%20work_mem%3D7MB&client_encoding=auto"
-    )
-    async with relay_to(server) as relay:
-        store = await PostgresStore.connect(f"{tcp_url(relay)}?{options}", make=False)
-        async with store._transaction() as db:
-            assert await db.fetchval("SHOW application_name") == "books"
-            assert await db.fetchval("SHOW work_mem") == "7MB"
-            assert db._transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT) == 4
-        await store.close()
+async def test_the_hosts_of_a_service_file_fail_over_and_override_the_environment(server, schema, tmp_path, monkeypatch):
+    async with relay_to(server) as first, relay_to(server) as second:
+        first.silent.set()
+        ports = ",".join(relay.address.partition(":")[2] for relay in (first, second))
+        (tmp_path / "services").write_text(f"[ledger]\nhost=127.0.0.1,127.0.0.1\nport={ports}\nuser=postgres\n")
+        monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
+        monkeypatch.setenv("PGHOST", str(tmp_path))
+        monkeypatch.setattr(postgres_pool, "GRACE_S", 0.01)
+        await (await PostgresStore.connect("postgresql://?service=ledger", schema)).close()
 
 
 @pytest.mark.parametrize(
     "option",
     [
-        *("connect_timeout=soon", "conect_timeout=5", "keepalives", "keepalives_count=9999", "service=none"),
-        *("channel_binding=require", "require_auth=md5", "sslmode=require", "sslmode=on", "sslcert=/none"),
-        *("target_session_attrs=standby", "load_balance_hosts=yes", "options=-x"),
+        *("connect_timeout=soon", "conect_timeout=5", "keepalives", "service=none", "sslmode=on", "work_mem=7MB"),
+        *("target_session_attrs=standby", "load_balance_hosts=yes"),
     ],
 )
 async def test_an_unusable_option_is_named_without_the_password(server, option):
     async with relay_to(server) as relay:
-        with pytest.raises(StoreError, match=option.partition("=")[0]) as error:
+        with pytest.raises(StoreError, match=f"^ledger.dsn.*{option.partition('=')[0]}") as error:
             await PostgresStore.connect(f"postgresql://postgres:s3cr3t@{relay.address}/postgres?{option}")
     assert "s3cr3t" not in str(error.value)
 
 
-@pytest.mark.parametrize("rest", ["me:s3cr3t/x@a/db", "me:x@s3cr3t@a/db", "me:x@s3cr3t/x@a", "me:s3cr3t", "a?password=x&s3cr3t"])
+@pytest.mark.parametrize(
+    "rest",
+    [
+        *("me:s3cr3t/x@a/db", "me:x@s3cr3t@a/db", "me:x@s3cr3t/x@a", "me:s3cr3t", "me:s3cr3t%zz@a", "me:s3cr3t%ff@a"),
+        *(
+            "me:s3cr3t@[::1",
+            "a?password=x&s3cr3t",
+            "a?password=x&s3cr3t=y",
+        ),
+    ],
+)
 def test_a_badly_encoded_password_is_not_quoted(rest):
     with pytest.raises(ValueError, match="write @ as %40") as error:
         parse_url(f"postgresql://{rest}")
-    assert "s3cr3t" not in str(error.value)
+    assert "s3cr3t" not in "".join(traceback.format_exception(error.value))
 
 
-def test_more_ports_than_hosts_are_refused():
-    with pytest.raises(ValueError, match="port must be one number, or one for each host"):
-        parse_url("postgresql://a/db?port=1,2")
+@pytest.mark.parametrize(
+    ("rest", "cause"),
+    [
+        ("a/first?dbname=second", "one dbname before"),
+        ("a/db?host=b", "one host before"),
+        ("a:1,b/db?port=2", "one port before"),
+        ("?host=a:1,b:2", "host=A,B&port=1,2"),
+    ],
+)
+def test_a_url_that_libpq_reads_differently_from_the_last_release_is_refused(rest, cause):
+    with pytest.raises(ValueError, match=cause):
+        parse_url(f"postgresql://{rest}")
+
+
+def test_the_options_of_a_stored_url_keep_their_values():
+    options = parse_url("postgresql://a?dbname=my+db&user=me@b%2Bc&options=-c work_mem=7MB")
+    assert options == {"host": "a", "dbname": "my db", "user": "me@b+c", "options": "-c work_mem=7MB"}
+
+
+@pytest.mark.parametrize("variable", ["PGHOSTADDR", "PGSERVICE"])
+def test_a_variable_that_the_last_release_ignored_does_not_redirect_the_url(variable, monkeypatch):
+    monkeypatch.setenv(variable, "other")
+    with pytest.raises(ValueError, match=variable):
+        parse_url("postgresql://a/db")
+
+
+def test_empty_parts_of_a_url_do_not_hide_the_defaults():
+    assert parse_url("postgresql://a,b?dbname=") == {"host": "a,b"}
 
 
 async def test_an_absent_server_is_distinguished_from_a_wrong_url(postgres, tmp_path):
@@ -142,7 +161,7 @@ async def test_an_absent_server_is_distinguished_from_a_wrong_url(postgres, tmp_
 
 async def test_commands_do_not_print_the_password(server, schema, tmp_path, capsys):
     await sql(server, f"CREATE DATABASE {schema}")
-    url = f"postgres://postgres:s3cr3t@/{schema}?host={tmp_path},{server}&password=x,s3cr3t&connect_timeout=30"
+    url = f"postgres://postgres@/{schema}?host={tmp_path},{server}&password=x,s3cr3t&connect_timeout=30"
     async with ledger_on(await PostgresStore.connect(url)):
         for args in (["audit", url], ["accounts", url]):
             assert await asyncio.to_thread(main, ["ledger", *args]) == 0
@@ -172,7 +191,7 @@ async def test_a_payment_interrupted_by_silence_is_applied_once(server, schema, 
         assert (await audit_store(ledger.store)).entries == 4
 
 
-async def test_start_and_shutdown_do_not_wait_for_silent_hosts(server, schema, monkeypatch):
+async def test_start_shutdown_and_cancellation_do_not_wait_for_silent_hosts(server, schema, monkeypatch):
     monkeypatch.setattr(postgres_pool, "SILENCE_S", 600.0)
     monkeypatch.setattr(postgres_pool, "GRACE_S", 0.01)
     async with asyncio.timeout(30), relay_to(server) as first, relay_to(server) as second:
@@ -181,7 +200,8 @@ async def test_start_and_shutdown_do_not_wait_for_silent_hosts(server, schema, m
             second.silent_at = COMMIT_SENT
             tick = asyncio.create_task(ledger.tick())
             await second.silent.wait()
-        with pytest.raises(StoreError):
+        tick.cancel()
+        with pytest.raises(asyncio.CancelledError):
             await tick
 
 
@@ -222,11 +242,15 @@ async def test_the_ledger_follows_a_promotion_and_never_returns_to_the_old_prima
                 assert (await restarted.store.head()).place == 2
 
             new.server = server
-            await sql(standby, "SELECT count(pg_terminate_backend(pid, 9000)) FROM pg_stat_activity WHERE state = 'idle'")
-            with suppress(StoreError):
-                await ledger.tick()
-            with pytest.raises(StoreError, match="is a former primary"):
-                await ledger.tick()
+
+            async def refuses_the_old_primary():
+                await sql(standby, "SELECT count(pg_terminate_backend(pid, 9000)) FROM pg_stat_activity WHERE state = 'idle'")
+                try:
+                    await ledger.tick()
+                except StoreError as error:
+                    return "is a former primary" in str(error)
+
+            await until(refuses_the_old_primary)
 
 
 @pytest.mark.parametrize(
@@ -246,13 +270,9 @@ async def test_two_ledgers_share_a_pgbouncer_and_leave_no_session_state(server, 
         assert schema not in await sql(pooler, "SHOW search_path")
 
 
-@pytest.mark.parametrize(("option", "advice"), [("", "pool_mode"), ("&work_mem=7MB", "work_mem.*ignore_startup_parameters")])
+@pytest.mark.parametrize(
+    ("option", "advice"), [("", "pool_mode"), ("&options=-cwork_mem%3D7MB", "options.*ignore_startup_parameters")]
+)
 async def test_a_refusal_by_pgbouncer_names_its_setting(server, option, advice):
     with pgbouncer(server, "pool_mode=statement") as pooler, pytest.raises(StoreError, match=advice):
         await PostgresStore.connect(url_of(pooler) + option)
-
-
-def test_a_url_that_libpq_reads_differently_keeps_its_released_meaning_with_a_warning(caplog):
-    options = parse_url("postgresql://host/first?dbname=second&password=a+b").driver_options
-    assert options == {"dbname": "first", "password": "a b"}
-    assert "dbname is ignored" in caplog.text and "%2B" in caplog.text

@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge.config import DESCRIPTION_FILE
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.rate import FILE, SignedRate, rate_conflicts
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.trade.rate_follower import RateFollower
 from tests.live_bridge.ledger.helpers import person
 

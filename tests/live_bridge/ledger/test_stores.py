@@ -344,16 +344,16 @@ def test_the_database_itself_refuses_a_balance_below_zero(tmp_path: Path, column
 
 
 async def test_postgres_itself_refuses_a_balance_below_zero(postgres: str) -> None:
-    import asyncpg
+    import psycopg
 
     from live_bridge.ledger.postgres import PostgresStore
 
     schema = f"checks{next(_schemas)}"
     async with ledger_on(await PostgresStore.connect(postgres, schema)) as ledger:
         await opened(ledger, 1)
-    db = await asyncpg.connect(postgres, server_settings={"search_path": schema})
+    db = await psycopg.AsyncConnection.connect(postgres, autocommit=True, options=f"-c search_path={schema}")
     for column in ("credit_micro", "stake_micro", "unbonding_micro", "escrow_micro"):
-        with pytest.raises(asyncpg.CheckViolationError):
+        with pytest.raises(psycopg.errors.CheckViolation):
             await db.execute(f"UPDATE accounts SET {column} = -1")
     await db.close()
 

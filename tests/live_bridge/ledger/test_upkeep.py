@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.deployment.setup import node_settings
 from live_bridge.identity import Identity
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.chain import ChainError, from_json, genesis_entry, is_signed, read_genesis, sign_receipt, to_json
@@ -18,6 +17,7 @@ from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore, StoreError
 from live_bridge.ledger.transactions import Pay, Settle, TransactionSigner
+from live_bridge.node.deployment.setup import node_settings
 from wwwserve.market.market_config import MICRO
 
 from .helpers import DOMAIN, LEDGER, NETWORK, TERMS, FakeWallClock, accepted, hold, ledger_on, opened, paid, person
@@ -137,11 +137,11 @@ async def test_many_writers_on_one_store_keep_one_chain(tmp_path: Path, postgres
 
 async def test_a_server_that_drops_its_connections_is_asked_again(postgres: str) -> None:
     """Every connection of the ledger is ended by the server's operator, between transactions and under them."""
-    import asyncpg
+    import psycopg
 
     from live_bridge.ledger.postgres import PostgresStore
 
-    operator = await asyncpg.connect(postgres)
+    operator = await psycopg.AsyncConnection.connect(postgres, autocommit=True)
     async with ledger_on(await PostgresStore.connect(postgres, "dropped")) as ledger:
         ann, bob = await opened(ledger, 2)
         sent = []
@@ -236,9 +236,9 @@ def settings_of(data_dir: Path, **overrides):
 
 
 async def test_settings_say_which_engine(tmp_path: Path, postgres: str) -> None:
-    import asyncpg
+    import psycopg
 
-    operator = await asyncpg.connect(postgres)
+    operator = await psycopg.AsyncConnection.connect(postgres, autocommit=True)
     await operator.execute("CREATE DATABASE market")
     await operator.close()
     dsn = postgres.replace("@/postgres", "@/market")
@@ -256,11 +256,11 @@ async def test_settings_say_which_engine(tmp_path: Path, postgres: str) -> None:
 
 
 async def test_a_user_of_a_database_needs_no_right_to_create_schemas(postgres: str) -> None:
-    import asyncpg
+    import psycopg
 
     from live_bridge.ledger.postgres import PostgresStore
 
-    operator = await asyncpg.connect(postgres)
+    operator = await psycopg.AsyncConnection.connect(postgres, autocommit=True)
     await operator.execute(
         "CREATE ROLE guest LOGIN; CREATE SCHEMA theirs; CREATE SCHEMA ours; GRANT USAGE ON SCHEMA ours, theirs TO guest"
     )

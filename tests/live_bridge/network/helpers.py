@@ -9,11 +9,11 @@ from unittest.mock import Mock
 import pytest
 
 from live_bridge.cli import main
-from live_bridge.deployment.setup import node_settings
 from live_bridge.identity import Identity, load
 from live_bridge.network import link
 from live_bridge.network.joining import enrol
 from live_bridge.network.mesh import Mesh
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 
 EVE = Identity(b"e" * 32)

@@ -11,9 +11,6 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge import factory
-from live_bridge.control import command
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import Identity, load
@@ -25,6 +22,9 @@ from live_bridge.network.invites import Token
 from live_bridge.network.leave_command import leave
 from live_bridge.network.leaving import has_left
 from live_bridge.network.roster import Member, Roster
+from live_bridge.node import factory
+from live_bridge.node.control import command
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports

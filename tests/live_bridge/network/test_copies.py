@@ -7,14 +7,15 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge import cli, control
-from live_bridge.deployment.setup import node_settings
+from live_bridge import cli
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import load
 from live_bridge.network.handshake import RefusedError
 from live_bridge.network.mesh import Mesh
 from live_bridge.network.roster import Member, Roster
+from live_bridge.node import control
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.clones import CloneError, CloneGuard
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports

@@ -7,9 +7,9 @@ import signal
 
 import pytest
 
-from live_bridge import control
 from live_bridge.cli import main
 from live_bridge.http.client import HttpClient
+from live_bridge.node import control
 from live_bridge.scheduler.events import EngineConfigured
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from live_bridge.control import command
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import load
 from live_bridge.ledger.chain import read_genesis
 from live_bridge.network.roster import Roster
+from live_bridge.node.control import command
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from live_bridge.trade.books import Books
 from tests.live_bridge.forked_nodes import ForkedCluster

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from live_bridge.cli import main
-from live_bridge.control import command
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import audit_url
+from live_bridge.node.control import command
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, market_file, stream, whole

@@ -38,14 +38,14 @@ def line_of(message, *args, exc_info=None, **extra):
 
 
 def test_a_record_is_one_line_with_time_level_place_and_what_was_given(logged):
-    logging.getLogger("live_bridge.node").info(
+    logging.getLogger("live_bridge.node.node").info(
         "peer %s lost", "berlin", extra={"peer": "ab12", "age_s": 12.5, "alive": False, "wait": None}
     )
     (line,) = logged()
     assert datetime.fromisoformat(line.pop("time")).tzinfo is not None
     assert line == {
         "level": "info",
-        "where": "live_bridge.node",
+        "where": "live_bridge.node.node",
         "what": "peer berlin lost",
         "peer": "ab12",
         "age_s": 12.5,
@@ -57,7 +57,7 @@ def test_a_record_is_one_line_with_time_level_place_and_what_was_given(logged):
 def test_a_level_is_of_our_own_rooms_and_libraries_speak_from_warning_on(logged):
     logging.getLogger("live_bridge.a").debug("no")
     logging.getLogger("live_bridge.a").info("yes")
-    logging.getLogger("asyncpg").info("no")
+    logging.getLogger("psycopg").info("no")
     logging.getLogger("asyncio").warning("yes, too")
     assert [line["what"] for line in logged()] == ["yes", "yes, too"]
 

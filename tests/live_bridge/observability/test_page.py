@@ -14,8 +14,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 import pytest
 from PIL import Image
 
-from live_bridge.control import command
 from live_bridge.http.server import HttpServer
+from live_bridge.node.control import command
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.labels import explain_observation, label_tables
 from live_bridge.observability.outlook import TradeOutlook

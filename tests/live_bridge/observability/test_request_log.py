@@ -9,12 +9,12 @@ from urllib.parse import quote
 import pytest
 
 from live_bridge.config import load_terms
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.execution.assignment import Local, Peer
 from live_bridge.execution.record import MAX_ID_BYTES, MAX_STEPS
 from live_bridge.http.types import Request, header_of
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.quote_status import quote_status
 from live_bridge.observability.request_log import MAX_RECORDS, MAX_REPORTS, RequestLog
@@ -25,6 +25,7 @@ from tests.live_bridge.api.helpers import job_of
 from tests.live_bridge.real_nodes import JSON, Engine, running_nodes, steady, stream
 from tests.live_bridge.schedulers import ALWAYS, NEVER, PATIENT, PEERS, PROFILE, SLOW, TERMS, news, runner_of, scheduler
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import folder_of, read_card
 from wwwserve.market.quotes import CANNOT_QUOTE
 
 OPEN = replace(load_terms("open"), duel_rate=0.0)
@@ -149,7 +150,7 @@ def test_a_request_is_late_beyond_its_objective(excess_s, is_late):
 async def test_doctor_names_the_peers_that_force_the_formula():
     view = Node(quote_of("ppo_router"), on.PeerQuoteKnown("ben", False)).runner.view
     settings = node_settings(None, {"policy": "ppo_router"})
-    status = load_deployment(settings, 0).report() | {"actions": {}, "quote": quote_status(view, str)}
+    status = load_deployment(settings, 0).report() | {"actions": {}, "quote": quote_status(view, str, {})}
     assert "bids: ben;" in await Doctor.policy(Mock(_status=status, _settings=settings))
 
 
@@ -175,7 +176,7 @@ def test_record_count_and_status_name_the_quote_and_who_forces_the_formula(polic
     node = Node(quote_of(policy), on.PeerQuoteKnown("ben", is_learned), policy=ALWAYS).arrive().quotes({"ann": 9.0})
     assert node.says("quote") == (kind,)
     assert ("missing at ben" in node.says("explanation")[0]) == bool(forcing)
-    assert quote_status(node.runner.view, str)["formula_peers"] == forcing
+    assert quote_status(node.runner.view, str, {})["formula_peers"] == forcing
     node.log.end(node.job, "success", 1.0)
     assert {name: count for name, count in node.metrics.requests_by_quote().items() if count} == {kind: 1}
 
@@ -183,7 +184,8 @@ def test_record_count_and_status_name_the_quote_and_who_forces_the_formula(polic
 @pytest.mark.parametrize(("demand", "missing"), [((0, 0, 0), []), ((5, 0, 90), []), ((1e-6, 0, 90), ["priority"])])
 def test_status_names_a_tier_of_the_training_that_the_market_lacks(demand, missing):
     node = Node(quote_of("ppo_router"), on.PeersUpdated([[*news("ann", 9)[:-1], demand]]))
-    assert quote_status(node.runner.view, str)["missing_tiers"] == missing
+    assert quote_status(node.runner.view, str, {})["missing_tiers"] == missing
+    assert not quote_status(node.runner.view, str, read_card(folder_of("ppo_node")))["missing_tiers"]
 
 
 def test_a_router_ranks_its_engines_by_the_formula_and_names_a_failover():

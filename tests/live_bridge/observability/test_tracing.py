@@ -12,10 +12,10 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from live_bridge.clock import Clock
-from live_bridge.factory import tracer_for
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
+from live_bridge.node.factory import tracer_for
 from live_bridge.observability import tracing
 from live_bridge.tools.cluster.local_cluster import LocalCluster, node, reserve_ports
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, steady, stream

@@ -9,10 +9,10 @@ import pytest
 
 from live_bridge.api.market_loop import MarketLoop
 from live_bridge.config import load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.speed import Measured
 from live_bridge.execution.attempt import Attempt, Failure
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS, MAX_BY_MEMBER, AbandonedStarts
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.view import SchedulerView

@@ -8,10 +8,10 @@ from unittest.mock import AsyncMock, Mock
 import orjson
 import pytest
 
-from live_bridge import factory
 from live_bridge.config import load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.execution import conversations
+from live_bridge.node import factory
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.peers import quotes
 from live_bridge.peers.client import _UnsignedError
 from live_bridge.peers.delegation_client import DelegationClient
@@ -300,7 +300,7 @@ def test_a_folder_from_before_quotes_keeps_its_terms(tmp_path, monkeypatch):
         return settings.market, settings.policy
 
     (tmp_path / "node.key").touch()
-    assert started(tmp_path) == started(tmp_path) == ("wwwserve", "policies_trained/ppo_wwwserve")
+    assert started(tmp_path) == started(tmp_path) == ("wwwserve", "ppo_wwwserve")
     assert started(tmp_path / "new") == started(tmp_path / "new") == ("open", "ppo_general")
 
 

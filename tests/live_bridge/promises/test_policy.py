@@ -213,7 +213,7 @@ async def test_a_serving_node_loads_neither_learners_nor_compilers_and_unpickles
         await nodes.tell(0, signal.SIGTERM)
     log = (tmp_path / "n0" / "output.log").read_text()
     loaded = {line.rpartition("|")[2].strip() for line in log.splitlines() if line.startswith("import time:")}
-    assert {"live_bridge.node", "wwwserve.agents.policies.policy", "onnxruntime", "live_bridge.ledger.sqlite"} <= loaded, (
+    assert {"live_bridge.node.node", "wwwserve.agents.policies.policy", "onnxruntime", "live_bridge.ledger.sqlite"} <= loaded, (
         "nothing was watched"
     )
     assert [name for name in loaded if any(f"{name}.".startswith(f"{other}.") for other in FORBIDDEN)] == []

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from live_bridge.config import load_profile, load_terms
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.replay import STATE, dump, load
 from tests.live_bridge.schedulers import PATIENT, PROFILE, URGENT, limits, news, scheduler

@@ -13,13 +13,13 @@ import yaml
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_terms
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.engine.periodic import PeriodicTasks
 from live_bridge.engine.reserve import HISTORY_FILE, LearnedReserve, reserve_model_for
 from live_bridge.execution.record import RequestRecord
-from live_bridge.node import Node
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.node import Node
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.status import History, NodeStatus
 from live_bridge.scheduler import events as on
@@ -260,6 +260,8 @@ async def test_logs_replay_with_the_policy_across_a_handover_and_from_within_one
         assert result.different is None and result.decisions >= 30
         with patch.object(Standby, "take_over", lambda _, levels, *__: levels):
             assert replay(iter(lines), "here", str(node.policy)).different
+        del lines[0]["standby"]
+        assert replay(iter(lines), "here", str(node.policy)).different, "without the name, ppo_provider_v4 is asked"
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from tests.live_bridge.schedulers import PATIENT, PROFILE, ReserveNode
 from wwwserve.market import pricing, quotes

@@ -14,8 +14,8 @@ import pytest
 
 import wwwserve
 from benchmarks.virtual_schedulers.network import Network, Node, fixed_price
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX, VERDICTS, Scheduler, SchedulerConfig
 from live_bridge.tools.traffic.scenario import FAILED, FINISHED
@@ -23,7 +23,8 @@ from tests.envs.small_market import PROFILES, market, who
 from tests.live_bridge.scheduler.twins import inherit, inherit_engine, logged_requests, network_like
 from tests.market.rows import TERMS
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.scenario import Demand, FrontDoor, WorkloadClass
+from wwwserve.envs.scenario import Demand, WorkloadClass
+from wwwserve.limits import FrontDoor
 from wwwserve.market import admission, duel_protocol, engine_model, ledger, protocol, queues
 from wwwserve.market import duel as duels
 from wwwserve.market.action import LEVELS

@@ -4,14 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.routing import believed_total
 from tests.live_bridge.schedulers import PATIENT, ReserveNode
-from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.limits import OwnerLimits, node_defaults
 from wwwserve.market import payment, pricing, quotes
-from wwwserve.served_limits import served_limits
 
 MISS_PRICE = 2.0
 WEIGHT = 0.2
@@ -98,6 +97,6 @@ def test_a_buyer_that_does_not_ask_for_the_congestion_gets_the_quote_of_0_15_0()
 def test_nodes_and_their_predictions_check_prices_but_a_scenario_with_its_own_target_does_not():
     assert limits_for(node_settings(None, {"market": "open"})).checks_prices
     assert not limits_for(node_settings(None, {"market": "open", "capacity.check_prices": False})).checks_prices
-    assert served_limits({"target_attainment": 0.9})["check_prices"] and OwnerLimits(as_trained=True).check_prices
+    assert node_defaults({"target_attainment": 0.9})["check_prices"] and OwnerLimits(as_trained=True).check_prices
     assert not OwnerLimits(target_attainment=0.99, as_trained=True).check_prices
-    assert "check_prices" not in served_limits({"check_prices": False})
+    assert "check_prices" not in node_defaults({"check_prices": False})

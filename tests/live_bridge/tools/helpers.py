@@ -9,8 +9,8 @@ import pytest
 from scipy import stats
 
 from live_bridge.clock import Clock
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools import doctor
 from live_bridge.tools.calibration import cli as command
 from live_bridge.tools.check import engines, sizing

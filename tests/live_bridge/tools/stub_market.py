@@ -16,10 +16,10 @@ import yaml
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Headers, Request
+from live_bridge.node.deployment.setup import node_settings
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
 

@@ -13,8 +13,8 @@ from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import engine_profile, load_profile
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.periodic import every
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report, sizing
 from live_bridge.tools.check.steps import Steps
@@ -213,7 +213,7 @@ def test_a_paced_engine_is_slowed_down_without_telling_its_node(tmp_path, monkey
 
 
 async def test_new_weights_in_the_same_folder_run_again(tmp_path):
-    folder = shutil.copytree(gpu_host.ROOT / "policies_trained/ppo_selfish", tmp_path / "mine")
+    folder = shutil.copytree(gpu_host.ROOT / "policies_trained/other/ppo_selfish", tmp_path / "mine")
     plan = experiment(tmp_path, policies=(str(folder), "always_on"))
     await steps_taken(plan)
     (folder / "policy.onnx").write_bytes(b"new")
@@ -319,7 +319,7 @@ async def test_ctrl_c_wakes_a_server_that_the_policy_has_released(tmp_path, monk
     program += "; sys.exit(cli.main(sys.argv[1:]))"
     async with fake_server(tmp_path) as (_, server):
         args = [f"--urls={server.engine.url}", "--policy=constant:4-2-0", "--cost-per-hour=1", f"--out={tmp_path}", *QUICK]
-        args += ["--episode-s=200", "market=elastic", "env.arrivals_until_s=10", "env.decision_interval_s=2"]
+        args += ["--episode-s=200", "market=elastic", "env.arrivals_until_s=10", "env.max_idle_s=190", "env.decision_interval_s=2"]
         check = await asyncio.create_subprocess_exec(sys.executable, "-c", program, "check", *args, cwd=gpu_host.ROOT)
         while not (any(tmp_path.glob("episode-*")) and await server.monitor.is_sleeping()):
             assert check.returncode is None

@@ -11,13 +11,13 @@ import yaml
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.requests import parse_completion_request
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.errors import UserError
 from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.fields import NO_LIMIT, restricted_fields
 from live_bridge.execution.request import FORECAST_HEADER, parse_request
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.check import sizing
 from live_bridge.tools.check.steps import ORDINARY_CLIENTS, Steps
 from live_bridge.tools.cluster import cluster_config, real_engines

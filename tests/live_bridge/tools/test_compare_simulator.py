@@ -307,7 +307,7 @@ def test_words_become_a_stage(argv: list[str], check: Callable[[ClusterConfig], 
 @pytest.mark.long
 def test_every_node_gets_the_spec_that_the_episode_gave_it(tmp_path: Path) -> None:
     from live_bridge.config import Objectives, load_profile, load_terms
-    from live_bridge.deployment.setup import node_settings
+    from live_bridge.node.deployment.setup import node_settings
 
     found = simulate(["market=quotes", "env=tiny", "policies=[]", "seed=4", "market.duel_rate=0"])
     members = cluster_config.write_node_configs(
@@ -326,7 +326,7 @@ def test_every_node_gets_the_spec_that_the_episode_gave_it(tmp_path: Path) -> No
 
 
 def test_launched_engines_have_ports_of_their_own_and_no_workers_that_spin(tmp_path: Path) -> None:
-    from live_bridge.deployment.setup import node_settings
+    from live_bridge.node.deployment.setup import node_settings
 
     found = episode({}, asks())
     members = cluster_config.write_node_configs(
@@ -339,7 +339,7 @@ def test_launched_engines_have_ports_of_their_own_and_no_workers_that_spin(tmp_p
 
 @pytest.mark.long
 def test_paced_engines_get_the_slowdown_and_the_conversations_of_the_scenario(tmp_path: Path) -> None:
-    from live_bridge.deployment.setup import node_settings
+    from live_bridge.node.deployment.setup import node_settings
 
     config = words(
         ["--engine", "paced", "--scenario", "conversations", "--nodes", "2", "env.horizon_s=60", "env.engine_slowdown=2"]
@@ -371,7 +371,7 @@ def test_a_mapping_for_all_nodes_replaces_that_of_the_episode(tmp_path: Path) ->
 
 
 def test_engines_that_run_are_given_out_in_order(tmp_path: Path) -> None:
-    from live_bridge.deployment.setup import node_settings
+    from live_bridge.node.deployment.setup import node_settings
 
     made = words(["--engine", "openai", "--urls", "http://a:1,http://b:2"])
     members = cluster_config.write_node_configs(made, episode({}, asks()), "paper", tmp_path)

@@ -12,12 +12,12 @@ import yaml
 
 from live_bridge import cli
 from live_bridge.config import load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
 from live_bridge.identity import load
 from live_bridge.network.joining import roster_terms
 from live_bridge.network.roster import Grant, Member, Roster
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools import doctor
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.engine.helpers import metrics_of

@@ -11,23 +11,24 @@ import pytest
 import yaml
 
 from live_bridge import cli
-from live_bridge.deployment.policy_warnings import difference_from_training
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
+from live_bridge.node.deployment.policy_warnings import difference_from_training
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler.policy_runner import load_policy
 from live_bridge.tools.cluster import cluster_config
 from live_bridge.tools.compare import metric_diff
 from live_bridge.tools.traffic import scenario
 from tests.live_bridge.tools.helpers import config_of
 from tests.live_bridge.tools.processes import ROOT
-from wwwserve.agents.evaluation import record_episode, served
+from wwwserve.agents.evaluation import record_episode
+from wwwserve.agents.evaluation.scoring import Seat, score
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.serving_setup import default_miss_cost
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import read_settings
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.scenario import OwnerLimits
+from wwwserve.limits import OwnerLimits
 
 SHORT = ("--load", "0.2", "env.horizon_s=60")
 ENGINE = {"url": "http://127.0.0.1:1", "launch_command": ["sleep", "1"], "profile": "cpu_small", "kind": "vllm"}
@@ -57,7 +58,7 @@ def test_the_card_sets_what_the_command_line_leaves_open(policies, args, from_ca
 
 
 def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
-    folder = shutil.copytree(ROOT / "policies_trained/ppo_elastic", tmp_path / "mine")
+    folder = shutil.copytree(ROOT / "policies_trained/other/ppo_elastic", tmp_path / "mine")
     card = yaml.safe_load((folder / "card.yaml").read_text())
     card["config"]["env"]["reward"]["gpu_cost"] = 100.0
     card["config"]["market"]["price_flex"] = 0.25
@@ -84,7 +85,7 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
         ),
     ],
 )
-def test_serve_compare_and_play_served_get_the_same_limits(tmp_path, monkeypatch, policy, given, reserve, in_scenario):
+def test_serve_compare_and_score_get_the_same_limits(tmp_path, monkeypatch, policy, given, reserve, in_scenario):
     serve = node_settings(None, {"market": "open", "policy": policy, "engine.kind": "fake", "engine.release": "sleep"} | given)
     config = config_of([policy], *SHORT, *(f"node.{key}={value}" for key, value in given.items()))
     setup = record_episode.prepare(read_settings(record_episode.Settings, config.scenario, "record_episode"))
@@ -96,12 +97,12 @@ def test_serve_compare_and_play_served_get_the_same_limits(tmp_path, monkeypatch
         assert node.capacity.miss_cost == default_miss_cost(setup.terms) and node.engine.learn_profile
 
     make_batch = Mock(side_effect=InterruptedError)
-    monkeypatch.setattr("wwwserve.agents.evaluation.episodes.make_batch", make_batch)
+    monkeypatch.setattr("wwwserve.agents.evaluation.scoring.make_batch", make_batch)
     simulation = Simulation(env=replace(setup.scenario, limits=OwnerLimits(**in_scenario)), market=setup.terms)
     make_or_buy = given.get("capacity.make_or_buy", True)  # none of these cards advises against it
-    deployment = served.Deployment(policy, policy, reserve, serve.capacity.as_trained, make_or_buy)
+    seat = Seat(policy, {"reserve": reserve, "as_trained": serve.capacity.as_trained, "make_or_buy": make_or_buy})
     with pytest.raises(InterruptedError):
-        served.play_served(simulation, deployment, episodes=1, seed=0)
+        score(simulation, seat, 1, 0)
     assert make_batch.call_args.args[0].env.limits == setup.scenario.limits
 
 
@@ -115,7 +116,7 @@ def test_serve_compare_and_play_served_get_the_same_limits(tmp_path, monkeypatch
 )
 @pytest.mark.long
 def test_nodes_follow_the_advice_of_a_card_or_say_that_they_do_not(tmp_path, advised, args, reserve, way_out):
-    folder = shutil.copytree(ROOT / "policies_trained/ppo_provider", tmp_path / "mine")
+    folder = shutil.copytree(ROOT / "policies_trained/other/ppo_provider", tmp_path / "mine")
     with (folder / "card.yaml").open("a") as card:
         card.write(f"advice: {{policy: {advised}, reserve: fallback}}\n")
     config = config_of([str(folder)], *SHORT, *args)

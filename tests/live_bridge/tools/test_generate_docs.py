@@ -13,9 +13,9 @@ import yaml
 
 from live_bridge.cli import JOBS
 from live_bridge.config import FIRST, defaults, flatten
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.serve import overrides
 from live_bridge.observability.metrics import NodeMetrics
-from live_bridge.serve import overrides
 from live_bridge.tools import generate_docs
 from live_bridge.tools.generate_docs import BEGIN, END, StaleMarksError, table, with_tables
 
@@ -131,7 +131,7 @@ def test_a_file_of_settings_in_the_pages_is_one_that_a_node_takes(text: str, tmp
     file = tmp_path / "node.yaml"
     file.write_text(text, encoding="utf-8")
     settings = node_settings(file, {})
-    assert settings.peers.allowed_networks == ["10.0.0.0/28"] or settings.engine.launch_command[-1] == "secret"
+    assert settings.engine.launch_command[-1] == "secret"
 
 
 def test_nodes_of_the_compose_file_are_started_as_a_node_can_be() -> None:

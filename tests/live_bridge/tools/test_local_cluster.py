@@ -16,11 +16,11 @@ import pytest
 import uvloop
 import yaml
 
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import (
     ClusterError,
     LocalCluster,

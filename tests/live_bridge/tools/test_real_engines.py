@@ -11,9 +11,9 @@ import pytest
 from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.process import environment_of
 from live_bridge.errors import UserError
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools import doctor
 from live_bridge.tools.calibration.probe import HttpProbe
 from live_bridge.tools.cluster import hardware, real_engines

@@ -11,10 +11,10 @@ import yaml
 from live_bridge import cli
 from live_bridge.api.router import _why_no_replica
 from live_bridge.config import DESCRIPTION_FILE
-from live_bridge.deployment.loading import load_deployment
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.description import describe_engine
 from live_bridge.http.server import HttpServer
+from live_bridge.node.deployment.loading import load_deployment
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools import doctor
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.engine.deployments import SCALED, Deployment, node_of

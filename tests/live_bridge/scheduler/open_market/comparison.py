@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 
 import wwwserve
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler.events import HandedOver, PolicyDecided
 from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, wrap
 from tests.live_bridge.scheduler.open_market.twin import Twin
 from tests.live_bridge.scheduler.twins import logged_requests, network_like
-from wwwserve.agents.policies.rules import within_mask
+from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.sim import transport

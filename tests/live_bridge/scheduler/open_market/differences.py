@@ -8,13 +8,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from live_bridge.scheduler import autoscaler
+from live_bridge.scheduler.hosting import Hosting
 from tests.live_bridge.scheduler.open_market import twin
 from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import events, membership, step, transport
 from wwwserve.envs.sim.front_door import fleet_of
 from wwwserve.market import pacing, payment, power, protocol, quotes
 from wwwserve.market.autoscaler import decide
-from wwwserve.market.provider import RELEASED
+from wwwserve.market.provider import RELEASED, SERVING, STARTING
 from wwwserve.market.queues import GIVE_UP, QUEUED
 
 
@@ -64,6 +65,17 @@ def move_upkeep_before_decision(patch):
     patch.setattr(step, "run_ticks", run_ticks)
 
 
+def _date_starts_by_their_end(patch):
+    """A node counts a start until it finds the engine ready, and the simulator until the time that it has drawn."""
+
+    @wrap(patch, power, "update")
+    def update(original, node, engine, now):
+        was_starting = node.power == STARTING
+        original(node, engine, now)
+        if was_starting and node.power == SERVING:
+            node.ready_s = now
+
+
 def react_at_once(patch):
     def switch(world, index, now):
         node = world.node[index]
@@ -75,6 +87,8 @@ def react_at_once(patch):
         request = world.request[slot]
         if request.state == QUEUED and not request.set_back and world.node[request.origin].power == RELEASED:
             switch(world, request.origin, now)
+
+    _date_starts_by_their_end(patch)
 
     @wrap(patch, step, "apply_actions")
     def after_decision(original, world, network, actions):
@@ -146,6 +160,16 @@ def pace_for_usual_answers(patch):
     patch.setattr(pacing, "_LONG_ANSWER", pacing.USUAL_ANSWER)
 
 
+def count_the_whole_age(patch):
+    @wrap(patch, Hosting, "consider")
+    def consider(original, hosting, offer, now):
+        late_s = max(-offer.remaining_s, 0.0)
+        longer_s = [slo_s and slo_s + late_s for slo_s in hosting.config.slo_s]
+        with patch.context() as overdue:
+            overdue.setattr(hosting, "config", hosting.config._replace(slo_s=longer_s))
+            return original(hosting, offer, now)
+
+
 class Difference(NamedTuple):
     name: str
     simulator: str
@@ -205,6 +229,12 @@ DIFFERENCES = (
         f"protects answers of up to {pacing._LONG_ANSWER:g} times the forecast",
         f"up to {pacing.USUAL_ANSWER:g} times, since real lengths have a heavy tail",
         pace_for_usual_answers,
+    ),
+    Difference(
+        "overdue offers",
+        "knows the age of a peer's request",
+        "counts at most the tier's objective as its age, since a peer can claim any",
+        count_the_whole_age,
     ),
     Difference("engine state", "reads it exactly", "estimates it from metrics and streams, which arrive with a delay"),
     Difference("escrow", "covers the exact prompt", "adds a margin, since only the engine counts the prompt's tokens"),

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from live_bridge.config import load_terms
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.limits import limits_for
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
 from tests.agents.stand_ins import advising
@@ -17,9 +17,11 @@ from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, tab
 from tests.live_bridge.schedulers import PATIENT, scheduler
 from wwwserve.agents.policies.registry import folder_of
 
-DOCS = Path(__file__).parents[4] / "docs"
+GUARANTEES = Path(__file__).parents[2] / "promises" / "README.md"
 STEPS = 45
 """Fifteen minutes, since the learned reserve needs a history of ten."""
+COVERING = "ppo_provider_v4"
+"""Where a test needs certain events, its seed was chosen for this policy."""
 
 
 @pytest.mark.promise("V1")
@@ -32,7 +34,7 @@ STEPS = 45
     ],
 )
 def test_nodes_match_the_simulator_in_the_first_minutes(game, seed, steps, covered):
-    counts = compare(game, seed, steps)
+    counts = compare(game, seed, steps, policy=COVERING)
     assert all(counts[kind] for kind in covered), counts
 
 
@@ -82,13 +84,14 @@ def test_an_error_in_the_markup_of_nodes_is_found(monkeypatch):
 @pytest.mark.parametrize("name", [one.name for one in DIFFERENCES if one.remove])
 def test_a_listed_difference_exists(name):
     game, seed = {"aborted starts": ("no target", 3), "pacing": ("long answers", 4)}.get(name, ("admission", 1))
+    game, seed, policy = ("long answers", 4, "ppo_node") if name == "overdue offers" else (game, seed, COVERING)
     with pytest.raises(MismatchError):
-        compare(game, seed, STEPS, [one for one in DIFFERENCES if one.name != name])
+        compare(game, seed, STEPS, [one for one in DIFFERENCES if one.name != name], policy=policy)
 
 
 def test_the_manual_names_all_differences():
-    assert table() in (DOCS / "architecture.md").read_text()
-    guarantee = (DOCS / "security.md").read_text().partition("**V1**")[2].partition("\n\n")[0]
+    assert table() in GUARANTEES.read_text()
+    guarantee = GUARANTEES.read_text().partition("**V1**")[2].partition("\n\n")[0]
     assert [one.name for one in DIFFERENCES if one.name not in " ".join(guarantee.split())] == []
 
 
