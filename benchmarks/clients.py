@@ -17,9 +17,9 @@ from benchmarks.quote.report import student_interval
 from benchmarks.study import FIRST_SEED, cached
 from live_bridge.tools.cluster.cluster_config import ClusterConfig
 from live_bridge.tools.traffic.scenario import FAILED, Episode
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
 from wwwserve.envs.config_files import scenario
 
 FOLDER = Path("runs/clients")

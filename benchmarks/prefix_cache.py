@@ -52,7 +52,8 @@ def simulated(rounds: Rounds, trace: Path) -> float:
         world.providers[0], count=1, profiles=["small"], demand=Demand("requests_per_s", trace=str(trace), sessions=True)
     )
     small = replace(profiles()["h100_qwen3_8b"], kv_blocks=KV_TOKENS // BLOCK_TOKENS)
-    batch = BatchedMarket(replace(world, providers=[group]), terms("quotes"), {"small": small}, autoreset=False, compiled=False)
+    world = replace(world, providers=[group], max_idle_s=world.horizon_s)
+    batch = BatchedMarket(world, terms("quotes"), {"small": small}, autoreset=False, compiled=False)
     for _ in range(world.steps):
         batch.step(np.zeros((1, 1, 3), np.int64))
     return float(batch.counters()["hit_tokens"].sum() / batch.counters()["queried_tokens"].sum())

@@ -1,6 +1,7 @@
 """Reads the published results in benchmarks/results, for their tables and figures."""
 
 import json
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -8,6 +9,7 @@ from benchmarks.measure import ROOT
 from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.run import Settings
 from wwwserve.agents.evaluation.suite import read_results
+from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
 KEPT = ROOT / "benchmarks" / "results"
@@ -18,6 +20,13 @@ PAPER_RANGE_S = (200.0, 450.0)
 """SLO thresholds that the paper sweeps."""
 
 Found = Mapping[str, Any]
+
+
+def commits_of(name: str) -> list[str]:
+    """List the commits that a result, or the entries of a benchmark, have measured."""
+    files = sorted((KEPT / name).rglob("*.json")) or [KEPT / f"{name}.json"]
+    commits = [commit for file in files for commit in re.findall(r'"commit": "([0-9a-f]{40})"', file.read_text("utf-8"))]
+    return list(dict.fromkeys(commits)) or [read_yaml(KEPT / "commits.yaml")[name.partition("/")[0]]]
 
 
 def kept(name: str) -> dict[str, Any]:

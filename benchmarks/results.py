@@ -23,33 +23,18 @@ from benchmarks.measure import ROOT
 from benchmarks.outage import report as outage
 from benchmarks.owners import report as owners
 from benchmarks.paper import report as paper
-from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
+from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, commits_of, kept, settings_of
 from benchmarks.quote import nodes as quote_nodes
 from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
+from benchmarks.served import default_report
 from benchmarks.served import report as served
 from wwwserve.agents.benchmark.reports import REPORTS, markdown, with_quote_note
 from wwwserve.agents.evaluation.statistics import cell
 from wwwserve.agents.policies.registry import has_quote_weights
 
-PAGES = (
-    *(
-        ROOT / "docs" / f"{page}.md"
-        for page in (
-            "leaderboard",
-            "baselines",
-            "tutorials/algorithm",
-            "tutorials/libraries",
-            "results",
-            "paper",
-            "pricing_game",
-            "games",
-        )
-    ),
-    *sorted(ROOT.glob("benchmarks/*/README.md")),
-    ROOT / "README.md",
-)
+PAGES = ROOT / "README.md", ROOT / "docs" / "results.md", *sorted(ROOT.glob("benchmarks/*/README.md"))
 FIGURES = ROOT / "docs" / "figures"
 ENTRANTS = ("local_only", "paper", TUNED, "paper_central", "least_requests", "specialist", LEARNED)
 """The rows of `scheduling`. The files in benchmarks/results have all entrants and metrics."""
@@ -207,7 +192,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "served": served.served_table,
     "leaving": served.leaving_table,
     **served.MARKUP_TABLES,
-    "providers": served.providers_table,
+    **default_report.TABLES,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,
     "owners": owners.days_table,
@@ -225,7 +210,6 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
-    "providers: simulator/served-providers": ("", ("`ppo_provider_v3`",)),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),
     "fleets: simulator/fleets-drawn": ("ppo_fleet_v2|target_rule`", _FLEET_DETAILS),
@@ -268,6 +252,8 @@ def fill(page: str) -> str:
             "leaving",
         }:  # these compare quotes, and name each
             text = with_quote_note(text, with_learned_quote(text, {"benchmark": name, "open_market": "open"}.get(kind)))
+        if name and kind != "check":  # which names its release, too
+            text = f"{text.rstrip()}\n\nMeasured at {', '.join(f'`{commit[:8]}`' for commit in commits_of(name))}."
         mark = match[0].partition("\n")[0]
         return f"{mark}\n{text}\n\n<!-- end -->"
 

@@ -25,9 +25,9 @@ from benchmarks.gateway import servers
 from benchmarks.live import engines
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.traffic.clients import length_fields
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"

@@ -11,7 +11,9 @@ from live_bridge.execution.request import MOST_TOKENS
 from live_bridge.execution.sizes import SizeEstimator, Source
 from wwwserve import Simulation, scenario, terms
 from wwwserve.agents.benchmark.reports import markdown
-from wwwserve.agents.evaluation.served import play_served, shipped_provider, standard_error
+from wwwserve.agents.evaluation.scoring import lead, score
+from wwwserve.agents.evaluation.served import shipped_provider
+from wwwserve.agents.evaluation.statistics import standard_error
 from wwwserve.envs.demand import traces
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market import forecast
@@ -32,12 +34,10 @@ def two_applications() -> Scenario:
 def play(env: Scenario, episodes: int) -> dict[str, Any]:
     market = terms("open")
     one_mean, estimator = results = [
-        play_served(
-            Simulation(env=replace(env, size_estimator=is_on), market=market), shipped_provider(market), episodes, FIRST_SEED
-        )
+        score(Simulation(env=replace(env, size_estimator=is_on), market=market), shipped_provider(market), episodes, FIRST_SEED)
         for is_on in (False, True)
     ]
-    gains = (estimator.rewards - one_mean.rewards).sum(axis=1)
+    gains = lead(estimator, one_mean)
     return {
         "episodes": episodes,
         "attainment": [float(result.attainment.mean()) for result in results],

@@ -25,7 +25,6 @@ import uvloop
 
 from benchmarks.gateway import stub_engine
 from benchmarks.measure import report, resident_bytes
-from live_bridge import control
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
@@ -33,6 +32,7 @@ from live_bridge.http.types import JSON, HttpError
 from live_bridge.ledger.audit import Totals, audit_url
 from live_bridge.ledger.client import read_signed_by
 from live_bridge.ledger.credit import settlements_of
+from live_bridge.node import control
 from live_bridge.tools.cluster.local_cluster import (
     LocalCluster,
     NodeProcess,

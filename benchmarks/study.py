@@ -8,9 +8,9 @@ from functools import reduce
 from pathlib import Path
 from typing import Any
 
-from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import YAML, ConfigError
 from wwwserve.envs.config_files import Simulation, scenario, terms, with_overrides
 from wwwserve.envs.scenario import Scenario

@@ -61,9 +61,10 @@ def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int
     """Replace clocks and threads before live_bridge binds them, and save work that decides nothing."""
     virtual_patches.patch(loop.read_clock, lambda: 1.8e9 + loop.read_clock())
 
-    from live_bridge import identity, node
+    from live_bridge import identity
     from live_bridge.engine.fake import engine, server
     from live_bridge.ledger import sqlite
+    from live_bridge.node import node
     from live_bridge.observability.status import NodeStatus
     from live_bridge.scheduler.event_log import EventLog
     from live_bridge.tools.traffic import load_generator, replay
@@ -91,9 +92,9 @@ def _patch(loop: _Loop, *, keeps_event_logs: bool = False, tokens_per_event: int
 @asynccontextmanager
 async def in_virtual_time(members: Sequence["NodeProcess"]) -> AsyncIterator["Nodes"]:
     """Start nodes in this process, which must be patched. They run until it ends, and cannot be killed."""
-    from live_bridge.deployment.setup import node_settings
     from live_bridge.http.client import HttpClient
-    from live_bridge.node import Node
+    from live_bridge.node.deployment.setup import node_settings
+    from live_bridge.node.node import Node
     from live_bridge.tools.cluster.cluster_config import READY_S
     from live_bridge.tools.cluster.local_cluster import LocalCluster
     from live_bridge.tools.traffic.replay import Nodes

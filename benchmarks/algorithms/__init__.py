@@ -1,1 +1,1 @@
-"""Standard algorithms in three tasks: docs/baselines.md."""
+"""Standard algorithms in three tasks: benchmarks/algorithms/README.md."""

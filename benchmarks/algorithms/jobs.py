@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.algorithms.design import TASKS, Budget
-from wwwserve.agents.atomic_io import write_results
+from wwwserve.atomic_io import write_results
 
 FOLDER = Path("runs/algorithms")
 RULES, REFERENCES, SEARCH = "rules", "references", "search"

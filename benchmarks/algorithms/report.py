@@ -90,15 +90,4 @@ def draw(task: str, results: Found, figure: Figure) -> None:
     axes.legend(loc="center left", bbox_to_anchor=(1, 0.5), frameon=False)
 
 
-def tutorial(algorithm: str, results: Found) -> str:
-    """State the time and the score of a tutorial's program, which is the first seed of its baseline."""
-    run = results[Job("competing", algorithm, "0").name]
-    [leads] = _leads(results, "competing", [run], "welfare")
-    return (
-        f"It trains for {run['cpu_s'] / 60:.1f} CPU minutes, and then scores a welfare of {np.mean(run['welfare']):,.0f} "
-        f"on the test episodes, which is {leads.mean():+,.0f} ±{margin_of_error(leads):.0f} against the rival."
-    )
-
-
 TABLES = {f"algorithms_{task}": partial(table, task) for task in TASKS}
-TABLES |= {f"tutorial_{name}": partial(tutorial, name) for name in ("sb3_ppo", "ippo", "rllib_ppo")}

@@ -12,8 +12,8 @@ import numpy as np
 import wwwserve
 from benchmarks.algorithms.design import QUICK, SEARCH_SEED, TASKS, TEST_SEED, VALIDATION_SEED, Budget, Task, Training
 from benchmarks.algorithms.jobs import REFERENCES, RULES, SEARCH, Job, read, store
-from benchmarks.baselines.search import best_constant
-from wwwserve.agents.evaluation.episodes import play_lineup
+from wwwserve.agents.evaluation import scoring
+from wwwserve.agents.exploit.search import best_constant
 from wwwserve.agents.git_info import source
 from wwwserve.agents.training.stored.run_state import locked
 from wwwserve.envs.env import parallel_env
@@ -26,19 +26,19 @@ def simulation_of(task: Task) -> wwwserve.Simulation:
 
 def validate(task: Task, name: str, episodes: int) -> list[float]:
     """Return the welfare by episode."""
-    played = play_lineup(simulation_of(task), wwwserve.load(name, seed=VALIDATION_SEED), {}, VALIDATION_SEED, range(episodes))
+    played = scoring.score(simulation_of(task), wwwserve.load(name, seed=VALIDATION_SEED), range(episodes), VALIDATION_SEED)
     return list(played.rewards.sum(axis=1).round(1).tolist())
 
 
 def score(task: Task, name: str, episodes: int) -> dict[str, Any]:
     """Play the test episodes. `owner_reward` is that of the first provider, while the others play the task's rule."""
     simulation = simulation_of(task)
-    played = play_lineup(simulation, wwwserve.load(name, seed=TEST_SEED), {}, TEST_SEED, range(episodes))
-    attainment = float(played.score().attainment.mean())
+    played = scoring.score(simulation, wwwserve.load(name, seed=TEST_SEED), range(episodes), TEST_SEED)
+    attainment = float(played.attainment.mean())
     scores = {"attainment": round(attainment, 4), "welfare": played.rewards.sum(axis=1).round(1).tolist()}
     if task.has_owner_gain:
         seats = {0: wwwserve.load(name, seed=TEST_SEED)}
-        alone = play_lineup(simulation, wwwserve.load(task.rule), seats, TEST_SEED, range(episodes))
+        alone = scoring.score(simulation, wwwserve.load(task.rule), range(episodes), TEST_SEED, own=seats)
         scores["owner_reward"] = alone.rewards[:, 0].round(1).tolist()
     return scores
 
@@ -49,11 +49,14 @@ def references(task: Task, budget: Budget) -> dict[str, Any]:
 
     def reward(name: str, episodes: int, draw: int, *, is_owner: bool) -> float:
         others, seats = (task.rule, {0: wwwserve.load(name)}) if is_owner else (name, {})
-        rewards = play_lineup(simulation, wwwserve.load(others), seats, VALIDATION_SEED + draw, episodes).rewards
+        rewards = scoring.score(simulation, wwwserve.load(others), episodes, VALIDATION_SEED + draw, own=seats).rewards
         return float(rewards[:, 0].sum() if is_owner else rewards.sum())
 
     goals = {"the market": False, "the owner": True}
-    names = {goal: best_constant(partial(reward, is_owner=is_owner), is_quick=budget == QUICK) for goal, is_owner in goals.items()}
+    names = {
+        goal: best_constant(partial(reward, is_owner=is_owner), 1e-4 if budget == QUICK else 1.0)
+        for goal, is_owner in goals.items()
+    }
     return {
         "constants": {goal: {"name": name, **score(task, name, budget.test_episodes)} for goal, name in names.items()},
         "full_training": [score(task, name, budget.test_episodes) for name in task.full_training],
@@ -71,7 +74,8 @@ def train(training: Training, folder: Path, shares: tuple[float, ...], episodes:
         if due and steps >= due[0]:
             paused_s = time.process_time()
             due = [point for point in due if point > steps]
-            curve[steps] = round(float(np.mean(validate(training.task, str(wwwserve.export(model, folder)), episodes))), 1)
+            exported = wwwserve.export(model, folder, check_environment=False)  # the trainers scale only rewards
+            curve[steps] = round(float(np.mean(validate(training.task, str(exported), episodes))), 1)
             print(f"{steps} agent-steps, {paused_s - began_s:.0f} CPU s: welfare {curve[steps]}", flush=True)
             began_s += time.process_time() - paused_s
 

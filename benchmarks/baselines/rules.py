@@ -3,16 +3,16 @@
 import math
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property
 from time import process_time
 from typing import Any
 
-from benchmarks.baselines.search import CANDIDATES, Settings, evolve
 from benchmarks.elastic.tune import SEED
-from wwwserve.agents.evaluation.episodes import play_lineup
-from wwwserve.agents.policies.autoscalers import PricingAutoscaler, PricingRule, TunedAutoscaler, TunedPricingRule
-from wwwserve.agents.policies.policy import LoadedPolicy, RulePolicy, load
-from wwwserve.agents.policies.rules import PATIENT, specialist
+from wwwserve.agents.baselines.autoscalers import PricingAutoscaler, PricingRule, TunedAutoscaler, TunedPricingRule
+from wwwserve.agents.evaluation import scoring
+from wwwserve.agents.exploit.responses import SPECIALIST_SETTINGS, specialist_with
+from wwwserve.agents.exploit.search import CANDIDATES, Settings, evolve
+from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.market.action import LEVELS
 
@@ -42,7 +42,7 @@ class Rule:
 
     def welfare(self, settings: Settings, seed: int, episodes: range) -> float:
         """Return the sum over the episodes."""
-        return float(play_lineup(self.simulation, self.policy(settings), {}, seed, episodes).rewards.sum())
+        return float(scoring.score(self.simulation, self.policy(settings), episodes, seed).rewards.sum())
 
     def tune(self) -> dict[str, Any]:
         """Maximise welfare on episodes that no table reports."""
@@ -66,11 +66,6 @@ class Rule:
         return max(finalists, key=lambda settings: self.welfare(settings, FINAL_SEED, range(self.final_episodes)))
 
 
-def _specialist(forward_urgent: float, forward_patient: float, **settings: Any) -> RulePolicy:
-    forward = (round(forward_urgent),) * PATIENT + (round(forward_patient),)
-    return RulePolicy("specialist", partial(specialist, forward=forward, **settings))
-
-
 _CENTRAL_START = asdict(TunedAutoscaler()) | {"markup": 1.5, "elasticity": 0.5}
 _CENTRAL_RIVAL = asdict(
     TunedAutoscaler(fill_share=0.55, fast_share=2.2, speed=0.68, loyalty=8.3, least=2.0, specialise_from=6.2, forward=1.4)
@@ -80,9 +75,8 @@ _LOCAL_START = {
     **{key: getattr(PricingRule, key) for key in ("target", "band", "fast_share")},
     **{key: _CENTRAL_START[key] for key in ("least", "specialise_from", "markup", "elasticity")},
 }
-_SPECIALIST_START = {"bias": 0.85, "fill": 0.5, "slow_s": 0.017, "forward_urgent": 2, "forward_patient": 3}
 RULES = {
     "pricing_autoscaler": Rule("tuned_autoscaler", PricingAutoscaler, _CENTRAL_START, 26, rival=_CENTRAL_RIVAL),
     "tuned_pricing_rule": Rule("pricing_rule", TunedPricingRule, _LOCAL_START, 26),
-    "specialist": Rule("specialist", _specialist, _SPECIALIST_START, 16, "wwwserve", "wwwserve"),
+    "specialist": Rule("specialist", specialist_with, SPECIALIST_SETTINGS, 16, "wwwserve", "wwwserve"),
 }

@@ -13,11 +13,11 @@ import numpy as np
 from benchmarks.collusion import q_learning, report
 from benchmarks.collusion.measures import CUT_STEP, RESPONSE_STEPS, Game, as_sellers
 from benchmarks.study import cached, provenance
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.entries import policy_of, simulation_inputs, train_stages
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.jobs import resumable
 from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 

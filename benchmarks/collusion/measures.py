@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from wwwserve.agents.baselines.rules import unsquash, within_mask
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.policies.policy import LoadedPolicy, Policy, load
-from wwwserve.agents.policies.rules import unsquash, within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import PRICE

@@ -9,7 +9,7 @@ import numba
 import numpy as np
 
 from benchmarks.collusion.measures import DISCOUNT, SEARCH_SEED, Game, selling_at
-from wwwserve.agents.policies.rules import unsquash
+from wwwserve.agents.baselines.rules import unsquash
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT
 

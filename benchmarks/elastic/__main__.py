@@ -5,8 +5,8 @@ from pathlib import Path
 
 from benchmarks.elastic import experiments, game, tune
 from benchmarks.published import KEPT
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
 
 PARTS = experiments.PARTS | {"deviation": game.deviation, "schelling": game.schelling}
 

@@ -9,12 +9,12 @@ from typing import Any
 import numpy as np
 
 from benchmarks.elastic.tune import BEST_TIMETABLE, timetable
+from wwwserve.agents.baselines.autoscalers import AUTOSCALERS
 from wwwserve.agents.benchmark.entries import play
 from wwwserve.agents.evaluation.episodes import Settings, make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
-from wwwserve.agents.policies.autoscalers import AUTOSCALERS
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.conf.compose import configure
 from wwwserve.market.provider import RELEASED

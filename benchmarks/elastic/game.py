@@ -12,11 +12,12 @@ import torch
 from benchmarks.elastic.experiments import elastic_market
 from wwwserve.agents.benchmark.entries import play, policy_of, train_stages
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.episodes import Settings, play_lineup
+from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.evaluation.statistics import estimate, mean
-from wwwserve.agents.policies.export import export
+from wwwserve.agents.export.export import export
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.agents.training.algorithms.warm_start import put_start
@@ -93,7 +94,7 @@ def deviation(policy: str = SELFISH, market: Sequence[str] = ELASTIC, searches: 
 def _rewards(market: Settings, selfish: LoadedPolicy, cooperators: int) -> np.ndarray:
     """Return the (episodes, providers) rewards if the first providers cooperate."""
     seats = dict.fromkeys(range(cooperators), load(COOPERATIVE, seed=FIRST_SEED + 1))
-    return play_lineup(market, selfish, seats, FIRST_SEED, range(SCHELLING_EPISODES)).rewards
+    return score(market, selfish, range(SCHELLING_EPISODES), FIRST_SEED, own=seats).rewards
 
 
 def payoffs(rewards: np.ndarray) -> dict[str, Any]:

@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 
 from benchmarks.published import settings_of
+from wwwserve.agents.baselines.autoscalers import AUTOSCALERS
 from wwwserve.agents.benchmark.entries import load_population
-from wwwserve.agents.evaluation.episodes import play_lineup
-from wwwserve.agents.policies.autoscalers import AUTOSCALERS
+from wwwserve.agents.evaluation import scoring
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
 from wwwserve.agents.policies.registry import OPEN_KINDS
 from wwwserve.conf import YAML
@@ -50,7 +50,7 @@ def timetable(running: tuple[int, ...]) -> LoadedPolicy:
 
 
 def welfare_in(simulation: Simulation, episodes: int) -> Welfare:
-    return lambda policy: float(play_lineup(simulation, policy, {}, SEED, range(episodes)).rewards.sum() / episodes)
+    return lambda policy: float(scoring.score(simulation, policy, range(episodes), SEED).rewards.sum() / episodes)
 
 
 def _welfare_of(name: str = "") -> Welfare:
@@ -96,7 +96,7 @@ def search_constants(benchmark: str) -> None:
         if levels not in scores[name]:
             task, policy = tasks[name], load("constant:{}-{}-{}-{}".format(*levels))
             others, seats = (load_population(task.population), {0: policy}) if task.others else (policy, {})
-            rewards = play_lineup(task.simulation, others, seats, SEED, range(EPISODES)).rewards
+            rewards = scoring.score(task.simulation, others, range(EPISODES), SEED, own=seats).rewards
             scores[name][levels] = rewards[:, : 1 if task.others else None].sum() / EPISODES
         return scores[name][levels]
 

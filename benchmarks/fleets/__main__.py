@@ -9,10 +9,10 @@ from typing import Any
 from benchmarks.fleets import report
 from benchmarks.fleets.play import REFERENCE, SCHEDULES, FleetBenchmark, Played
 from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
-from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.policies.registry import find
 from wwwserve.agents.progress import progress_bar
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.batch import announce_compilation

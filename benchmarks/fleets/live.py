@@ -18,10 +18,10 @@ from live_bridge.tools.cluster.local_cluster import node, reserve_ports, scratch
 from live_bridge.tools.compare.metric_diff import numbers
 from live_bridge.tools.traffic.replay import processes, replay
 from live_bridge.tools.traffic.scenario import Episode, RequestDetails, episode_of
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.record_episode import EpisodeSetup, record_episode
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import TARGET_POLICY
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.envs.scenario import Scenario

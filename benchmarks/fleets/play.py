@@ -7,11 +7,13 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.evaluation.episodes import play_episodes, score_episodes
+from wwwserve.agents.baselines.schedule import Schedule
+from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.scoring import Scores
 from wwwserve.agents.policies.policy import LoadedPolicy, load
-from wwwserve.agents.policies.schedule import Schedule
 from wwwserve.envs.config_files import Simulation, terms
-from wwwserve.envs.scenario import FrontDoor, Scenario
+from wwwserve.envs.scenario import Scenario
+from wwwserve.limits import FrontDoor
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.provider import RELEASED
 
@@ -67,9 +69,9 @@ class FleetBenchmark:
             running.append(((nodes["power"] != RELEASED) & (nodes["online"] == 1)).sum(axis=1))
             load.append(market.world.fleet["load"].copy())
 
-        score = score_episodes(market, play_episodes(market, policy, note))
+        score = Scores.of(market, play_episodes(market, policy, note))
         return Played(
-            attainment=1.0 - score.missed_share,
+            attainment=score.attainment,
             cost=score.gpu_cost,
             starts=market.engines()["starts"].sum(axis=1) / market.present() / (env.horizon_s / 3600.0),
             running=np.transpose(running),

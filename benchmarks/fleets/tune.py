@@ -5,8 +5,9 @@ from dataclasses import asdict, replace
 
 import numpy as np
 
-from wwwserve.agents.evaluation.episodes import play_episodes, score_episodes
-from wwwserve.agents.policies.fleet_rules import TargetRule
+from wwwserve.agents.baselines.fleet_rules import TargetRule
+from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.scoring import Scores
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import Simulation, scenario, terms
 
@@ -32,11 +33,11 @@ def search(generations: int) -> dict[str, float]:
         tried = np.exp(logs + SIGMA * np.stack([noise, -noise], axis=1).reshape(2 * PAIRS, -1)).repeat(market.providers, axis=0)
         market.reset(SEED + generation)
         policy = replace(base, policy=TargetRule(**dict(zip(names, tried.T, strict=True))))
-        score = score_episodes(market, play_episodes(market, policy))
+        score = Scores.of(market, play_episodes(market, policy))
         engines = market.engines()
         cost = score.gpu_cost
         starts = engines["starts"].sum(axis=1) / (engines["always_on_dollars"] > 0.0).sum(axis=1)
-        points, bill = 100.0 * score.missed_share, cost + START_WORTH * starts
+        points, bill = 100.0 * (1.0 - score.attainment), cost + START_WORTH * starts
         worse = bill[::2] - bill[1::2] + POINT_WORTH * np.clip(points[::2] - points[1::2], -MOST_POINTS, MOST_POINTS)
         gradient = worse @ noise / PAIRS
         momentum += 0.3 * (gradient - momentum)

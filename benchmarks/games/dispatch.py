@@ -8,7 +8,7 @@ from benchmarks.baselines import rules
 from benchmarks.games.heads import welfare
 from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from wwwserve import Simulation, load
-from wwwserve.agents.evaluation.episodes import run_seeds
+from wwwserve.agents.evaluation import scoring
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.action import ACTION_NVEC
 
@@ -30,7 +30,7 @@ def best_specialist(simulation: Simulation) -> dict[str, Any]:
 
 
 def _metrics(simulation: Simulation, policy: LoadedPolicy) -> dict[str, Any]:
-    [result] = run_seeds(simulation, policy, EPISODES, TEST_SEED).played.values()
+    [result] = scoring.score(simulation, policy, EPISODES, TEST_SEED, record=True).evaluation.played.values()
     return {key: result.metrics[key].round(4).tolist() for key in METRICS}
 
 

@@ -7,7 +7,7 @@ import numpy as np
 
 from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from wwwserve import Simulation, load
-from wwwserve.agents.evaluation.episodes import play_lineup
+from wwwserve.agents.evaluation import scoring
 from wwwserve.agents.evaluation.statistics import Array
 from wwwserve.market.action import ACTION_NAMES, LEVELS, OPEN_ACTION_NAMES
 
@@ -21,14 +21,14 @@ def heads_of(simulation: Simulation) -> tuple[str, ...]:
 
 def welfare(simulation: Simulation, policy: str, suffix: str, seed: int, episodes: range) -> Array:
     """Return the welfare of each episode if all providers hold the levels of `suffix`, such as :x-1-x."""
-    return np.asarray(play_lineup(simulation, load(policy + suffix, seed=seed), {}, seed, episodes).unshaped_rewards.sum(axis=1))
+    return np.asarray(scoring.score(simulation, load(policy + suffix, seed=seed), episodes, seed).unshaped_rewards.sum(axis=1))
 
 
 def deviator_reward(simulation: Simulation, policy: str, suffix: str, seed: int, episodes: range) -> Array:
     """Return the mean reward of every third provider in each episode, if only these hold the levels of `suffix`."""
     deviators = range(0, simulation.env.population, 3)
     others, deviator = (load(name, seed=seed) for name in (policy, policy + suffix))
-    played = play_lineup(simulation, others, dict.fromkeys(deviators, deviator), seed, episodes)
+    played = scoring.score(simulation, others, episodes, seed, own=dict.fromkeys(deviators, deviator))
     return np.asarray(played.unshaped_rewards[:, deviators].mean(axis=1, where=played.is_present[:, deviators]))
 
 

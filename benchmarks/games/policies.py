@@ -5,7 +5,8 @@ from typing import Any
 
 from wwwserve import RunConfig, configure, train
 from wwwserve.agents.policies.registry import read_card
-from wwwserve.agents.training.stored.self_play import SELF_PLAY_OVERRIDES
+from wwwserve.agents.training.stored.stored_defaults import SELF_PLAY
+from wwwserve.conf.compose import as_overrides
 
 MARKETS = {"dispatch": "wwwserve", "open": "open"}
 """By game."""
@@ -19,7 +20,7 @@ def policy_folder(game: str, seed: int) -> Path:
 def run_config(game: str, seed: int = 0) -> RunConfig:
     output = f"output={FOLDER}", f"name={policy_folder(game, seed).name}"
     short_report = "tracking=none", "curve_seeds=0", "eval_seeds=2"
-    formula = ["quote_search.share=0", *SELF_PLAY_OVERRIDES] if game == "open" else []
+    formula = ["quote_search.share=0", *as_overrides(SELF_PLAY)] if game == "open" else []
     return configure(RunConfig, [f"market={MARKETS[game]}", f"seed={seed}", *formula, *output, *short_report])
 
 

@@ -18,7 +18,6 @@ from benchmarks.harm.situations import OBJECTIVES, Flow, Situation
 from benchmarks.virtual_loop import ThreadlessLoop
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, load_profile
-from live_bridge.deployment.setup import node_settings
 from live_bridge.engine.fake.server import SPREAD
 from live_bridge.event_loop import run_loop
 from live_bridge.execution.answer_events import EVENT, has_output
@@ -26,7 +25,8 @@ from live_bridge.execution.request import FORECAST_HEADER, PATHS
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import JSON, Limits
-from live_bridge.node import Node
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.node import Node
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.plan.fleet import slowed
 

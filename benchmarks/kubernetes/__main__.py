@@ -27,7 +27,7 @@ from live_bridge.http.types import Headers
 from live_bridge.tools.traffic.clients import OrdinaryClients
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target
 from live_bridge.tools.traffic.scenario import Episode
-from wwwserve.agents.atomic_io import write_results
+from wwwserve.atomic_io import write_results
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.scenario import Scenario
 

@@ -15,9 +15,9 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import JSON, HttpError, Request
 from live_bridge.tools.cluster.local_cluster import reserve_ports
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
 
 SIZES, ROUNDS, IDLE_S = (4, 20, 200), 3, 10.0
 _NODE = """

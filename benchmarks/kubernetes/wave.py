@@ -13,7 +13,8 @@ from live_bridge.tools.traffic.load_generator import RequestResult
 from live_bridge.tools.traffic.scenario import FINISHED, RequestSpec
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import TARGET_POLICY
-from wwwserve.envs.scenario import FrontDoor, Scenario
+from wwwserve.envs.scenario import Scenario
+from wwwserve.limits import FrontDoor
 
 SCENARIO = str(Path(__file__).with_name("wave.yaml"))
 POLICIES = {"policy": TARGET_POLICY, "all": "always_on"}

@@ -16,7 +16,7 @@ from live_bridge.tools.compare import behaviour, behaviour_plot
 from wwwserve.plotting import default_style
 
 RESULT = ROOT / "benchmarks/results/live/check.json"
-PAGES = ROOT / "docs/results.md", ROOT / "README.md"
+PAGE = ROOT / "benchmarks/live/README.md"
 
 
 def main() -> None:
@@ -41,9 +41,8 @@ def main() -> None:
     with default_style():
         figure = behaviour_plot.draw(observed, "paced" if content["is_paced"] else "real")
         figure.savefig(FIGURES / "check.png", dpi=80, metadata={"Software": None})
-    for page in PAGES:
-        page.write_text(fill(page.read_text(encoding="utf-8")), encoding="utf-8")
-    print(f"wrote {RESULT}, {FIGURES / 'check.png'} and the tables in {' and '.join(page.name for page in PAGES)}")
+    PAGE.write_text(fill(PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+    print(f"wrote {RESULT}, {FIGURES / 'check.png'} and the tables in {PAGE}")
 
 
 if __name__ == "__main__":

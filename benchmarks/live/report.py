@@ -63,7 +63,7 @@ def check_tables(results: Mapping[str, Any]) -> str:
     if quote := quote_note(summary.fine_tuning or {}):
         notes.append(quote)
     if summary.behaviour:
-        parts.append("![Demand, running engines, accepted tiers and prices over time](figures/check.png)")
+        parts.append("![Demand, running engines, accepted tiers and prices over time](../../docs/figures/check.png)")
         flagged = ", ".join(f"`{one.entry}` ({role})" for role, entries in summary.behaviour.items() for one in entries)
         notes.append(
             f"Nodes and simulator agree on what policies observe, within its noise{f', except {flagged}' if flagged else ''}."

@@ -8,9 +8,9 @@ from typing import Any
 from benchmarks.markets import report
 from benchmarks.markets.score import score
 from benchmarks.study import provenance, read_scenarios
-from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.policies.registry import find
 from wwwserve.agents.progress import progress_bar
+from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.batch import announce_compilation

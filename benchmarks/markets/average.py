@@ -10,8 +10,8 @@ from pathlib import Path
 from torch.optim.swa_utils import AveragedModel
 
 from wwwserve.agents.evaluation.evaluate import evaluate_in
+from wwwserve.agents.export.export import Origin, add_scores, export
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.export import Origin, add_scores, export
 from wwwserve.agents.policies.policy import load, load_trained, read_card
 from wwwserve.agents.training.algorithms.mappo import Actor
 from wwwserve.agents.training.algorithms.warm_start import put_start

@@ -14,11 +14,11 @@ from benchmarks.elastic.report import deviation
 from benchmarks.markets import report
 from benchmarks.markets.score import market_of
 from benchmarks.study import provenance
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.policies.policy import load
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.config_files import scenario

@@ -7,10 +7,10 @@ from numpy.typing import NDArray
 
 from benchmarks.measure import command_line, report, show
 from benchmarks.study import DRAWN_MARKETS, FIRST_SEED, TARGET, read_scenarios, simulation_of
-from wwwserve.agents.evaluation.episodes import run_seeds
+from wwwserve.agents.baselines.rules import specialist_with_quotes, within_mask
+from wwwserve.agents.evaluation import scoring
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.rules import specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError, parse_value
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import COMMIT, mask_index
@@ -41,7 +41,9 @@ def score(simulation: Simulation, policies: list[str], episodes: int) -> NDArray
     """Return points of attainment lost, GPU cost, and welfare gained per 100 requests: (policies, 3, episodes)."""
 
     def play(name: str) -> Any:
-        [result] = run_seeds(simulation, load(name, seed=FIRST_SEED), episodes, FIRST_SEED).played.values()
+        [result] = scoring.score(
+            simulation, load(name, seed=FIRST_SEED), episodes, FIRST_SEED, record=True
+        ).evaluation.played.values()
         return result.metrics
 
     baseline = play("always_on")

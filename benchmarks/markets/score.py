@@ -8,11 +8,11 @@ import numpy as np
 
 from benchmarks.elastic.tune import search, welfare_in
 from benchmarks.study import cached
+from wwwserve.agents.baselines.autoscalers import TunedAutoscaler
 from wwwserve.agents.benchmark.entries import play
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import BEST_RULE, rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
-from wwwserve.agents.policies.autoscalers import TunedAutoscaler
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.envs.scenario import Scenario

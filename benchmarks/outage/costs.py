@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from benchmarks import settlements
 from benchmarks.gateway import stub_engine
 from benchmarks.measure import child, cpu_s
+from benchmarks.outage.journal import write_journal
 from benchmarks.outage.network import Network, running_network
 from live_bridge.http.server import HttpServer
 from live_bridge.ledger.sqlite import SqliteStore
@@ -93,7 +93,7 @@ async def purchase_costs(folder: Path, source: Path, seconds: float, together: a
 def audit_memory_mb(folder: Path, sources: dict[str, Path], purchases: int) -> dict[str, dict[str, float]]:
     """Return the peak memory of each version's `ledger audit`, for one journal of purchases by escrow."""
     file = folder / f"ledger-{purchases}.sqlite"
-    settlements.settled(SqliteStore(file), settlements.pairs(purchases), settlements.ASKING)
+    asyncio.run(write_journal(SqliteStore(file), purchases))
     peaks = {}
     for version, source in sources.items():
         *_, heap_bytes, resident_kib = child(["env", "-C", str(source), sys.executable, "-c", AUDIT, str(file)]).out.split()

@@ -14,10 +14,10 @@ from typing import Any
 import orjson
 
 from benchmarks.measure import ROOT
-from live_bridge import control
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON, HttpError
 from live_bridge.ledger.client import read_json
+from live_bridge.node import control
 from live_bridge.tools.cluster.local_cluster import ClusterError, LocalCluster, NodeProcess, node, reserve_ports
 from wwwserve.market.market_config import MICRO
 

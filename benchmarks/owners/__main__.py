@@ -9,7 +9,8 @@ import numpy as np
 from benchmarks.measure import command_line
 from benchmarks.owners import report
 from benchmarks.study import DAYS, FIRST_SEED, LIGHT_DAYS, RESERVE, ResultFile, simulation_of
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, play_lineup
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import scenario, terms
 from wwwserve.market.market_config import MICRO
@@ -31,9 +32,9 @@ def _play_day(market: Path, first: str, others: str) -> dict[str, Any]:
     """Rewards are over the cost of the owner's GPU always on. Credit does not run out."""
     simulation = simulation_of(scenario(str(market)), {RESERVE: "learned", "market.initial_credit": 100_000_000})
     seats = {} if first == others else {0: load(first, seed=FIRST_SEED + 1)}
-    played = play_lineup(simulation, load(others, seed=FIRST_SEED), seats, FIRST_SEED, 1)
-    score = played.score(pooled=True)
-    return {"rewards": played.unshaped_rewards[0] / played.rent[0], "attainment": score.attainment, "gpu_cost": score.gpu_cost}
+    played = score(simulation, load(others, seed=FIRST_SEED), 1, FIRST_SEED, own=seats)
+    rewards = played.unshaped_rewards[0] / played.rent[0]
+    return {"rewards": rewards, "attainment": played.attainment[0], "gpu_cost": played.gpu_cost[0]}
 
 
 def on_day(market: Path, policy: str) -> dict[str, Any]:

@@ -3,8 +3,8 @@
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.baselines.rules import unsquash, within_mask
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.rules import unsquash, within_mask
 from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE, mask_index
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT

@@ -10,13 +10,13 @@ from benchmarks.served.__main__ import play
 from benchmarks.study import TARGET, ResultFile, simulation_of
 from benchmarks.tuned_paper import tune, with_settings
 from wwwserve import Simulation, scenario
-from wwwserve.agents.evaluation.served import Deployment
+from wwwserve.agents.evaluation.scoring import Seat
 
 
 def play_default(simulation: Simulation, settings: dict[str, float], episodes: int) -> dict[str, Any]:
     """Play the published and the tuned rules on the episodes of `benchmark=open`."""
-    published = play(simulation, [Deployment("paper", "paper", "")], episodes)
-    return published | play(with_settings(simulation, settings), [Deployment(TUNED, "paper", "")], episodes)
+    published = play(simulation, [Seat("paper", None, "paper")], episodes)
+    return published | play(with_settings(simulation, settings), [Seat("paper", None, TUNED)], episodes)
 
 
 def reproduce_latencies(file: ResultFile, episodes: int) -> None:

@@ -6,9 +6,10 @@ import numpy as np
 from scipy.optimize import brentq
 
 from benchmarks.elastic.tune import SEED as FIT_SEED
-from wwwserve.agents.evaluation.episodes import Settings, run_seeds
+from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.evaluation.statistics import ratio_of_means
 from wwwserve.agents.evaluation.suite import Experiment, experiments_of, with_market
 from wwwserve.agents.policies.policy import load
@@ -34,7 +35,7 @@ def simulation_of(name: str, *overrides: str) -> Settings:
 def measure(setting: str, policy: str, episodes: int, seed: int, *overrides: str) -> dict[str, Any]:
     """Estimate the mean latency of the requests that finish before the timeout."""
     simulation = simulation_of(setting, *_UNTIL_TIMEOUT, *overrides)
-    latencies_s = run_seeds(simulation, load(policy), episodes, seed).played[policy].latencies_s
+    latencies_s = score(simulation, load(policy), episodes, seed, record=True).evaluation.played[policy].latencies_s
     finished = [episode[episode <= TIMEOUT_S] for episode in latencies_s]
     return {
         "reported_s": experiment(setting).reported[policy]["latency_s_mean"],
@@ -51,7 +52,7 @@ def fit(episodes: int) -> dict[str, int]:
 
     def error_s(median: float) -> float:
         overrides = (f"{_WORKLOAD}.lengths.{key}={tokens}" for key, tokens in lengths(median).items())
-        result = measure(*FITTED, episodes, FIT_SEED, *overrides)
+        result = measure(*FITTED, episodes, FIT_SEED, f"{_WORKLOAD}.truncate=true", *overrides)
         return float(result["latency_s"][0] - result["reported_s"])
 
     return lengths(round(brentq(error_s, 4000, 10_000, xtol=5), -1))

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from benchmarks import fidelity
 from benchmarks.measure import ROOT
-from wwwserve.conf.roofline import with_model
 from wwwserve.envs.demand.traces import TraceFormat
+from wwwserve.hardware.roofline import with_model
 from wwwserve.plan import fleet, request_log
 from wwwserve.plan.fitting import Fitter
 from wwwserve.plan.history import in_tier

@@ -11,7 +11,7 @@ from typing import Any
 
 from benchmarks.measure import show
 from benchmarks.plan.latency import LLAMA_8B
-from wwwserve.conf.model_shape import ModelShape, read_shape
+from wwwserve.hardware.model_shape import ModelShape, read_shape
 
 
 def config(*sizes: int, **more: Any) -> dict[str, Any]:

@@ -1,7 +1,6 @@
 """Scores PPO in self-play, the shipped router and their controls on the same episodes. Rows are cached in runs/quote."""
 
 from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,14 +14,17 @@ from benchmarks.quote import report
 from benchmarks.quote.report import CENTRAL_RULE, ROUTER
 from benchmarks.study import cached
 from wwwserve import LoadedPolicy, RunConfig, Simulation, configure, load, scenario, terms, train
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.cpus import available_cpus
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, play_lineup
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.git_info import source
+from wwwserve.agents.jobs import worker_pool
 from wwwserve.agents.training.algorithms import quote_search
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.agents.training.stored.self_play import self_play_overrides
+from wwwserve.agents.training.stored.stored_defaults import SELF_PLAY
+from wwwserve.atomic_io import write_results
+from wwwserve.conf.compose import as_overrides
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -37,9 +39,8 @@ def default_market(slowdown: float = 1.0) -> Simulation:
 
 
 def play(policy: LoadedPolicy, episodes: int, slowdown: float = 1.0, *, first: LoadedPolicy | None = None) -> Row:
-    played = play_lineup(default_market(slowdown), policy, {0: first} if first else {}, FIRST_SEED, episodes)
-    score = played.score()
-    columns = score.attainment, score.gpu_cost, played.rewards.sum(axis=1), played.rewards[:, 0]
+    played = score(default_market(slowdown), policy, episodes, FIRST_SEED, own={0: first} if first else {})
+    columns = played.attainment, played.gpu_cost, played.welfare, played.rewards[:, 0]
     return dict(zip(("attainment", "gpu_cost", "welfare", "first"), np.round(columns, 4).tolist(), strict=True))
 
 
@@ -53,7 +54,8 @@ def both_quotes(name: str, episodes: int, slowdown: float = 1.0) -> Row:
 
 
 def in_self_play(*overrides: str) -> RunConfig:
-    return configure(RunConfig, [*self_play_overrides(configure(RunConfig, overrides)), *overrides])
+    run = configure(RunConfig, overrides)
+    return configure(RunConfig, [*as_overrides(SELF_PLAY), *overrides]) if getattr(run.agents, "league", None) else run
 
 
 def training(episodes: int, *overrides: str) -> Row:
@@ -133,7 +135,7 @@ def cached_row(name: str, compute: Callable[[], Row]) -> Row:
 def main() -> None:
     args = command_line("quote", __doc__, "short trainings and two episodes").parse_args()
     jobs = dict(rows(is_quick=args.quick))
-    with ProcessPoolExecutor(available_cpus()) as pool:
+    with worker_pool(available_cpus()) as pool:
         results = dict(zip(jobs, pool.map(cached_row, jobs, jobs.values()), strict=True))
     if args.json:
         write_results(args.json, results)

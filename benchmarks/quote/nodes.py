@@ -20,12 +20,12 @@ from live_bridge.errors import UserError
 from live_bridge.tools.cluster import cluster_config
 from live_bridge.tools.compare.metric_diff import numbers
 from live_bridge.tools.traffic.scenario import Episode, RunResult
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.statistics import Array
 from wwwserve.agents.fingerprint import fingerprint
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario
 

@@ -8,10 +8,12 @@ from typing import Any
 import numpy as np
 
 from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, LIGHT_DAYS, RESERVE, TARGET, simulation_of
-from wwwserve.agents.evaluation.episodes import play_episodes, score_episodes
+from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.scoring import Scores
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import scenario
+from wwwserve.games import OPEN
 from wwwserve.market.autoscaler import reserve_state
 from wwwserve.market.provider import RELEASED
 
@@ -41,7 +43,7 @@ TRAINED = {folder.name: Contender(str(folder)) for folder in sorted(HERE.glob("t
 CONTENDERS = {"learned": Contender(), **TRAINED, "formula": Contender("formula"), **ABLATIONS}
 CONTENDERS |= {policy: Contender("formula", policy) for policy in ("hpa", BASELINE)}
 SHIPPED = {"default_formula": Contender("formula", "ppo_provider_v4"), "default": Contender(policy="ppo_provider_v4")}
-CONTENDERS |= SHIPPED
+CONTENDERS |= SHIPPED | {"node": Contender(policy=OPEN.policy), "constant": Contender(policy="constant:4-1-0-1")}
 _ALL = ("learned", *TRAINED, "formula", "hpa")
 _WITH_TARGET = "learned", "rule", "formula"
 
@@ -55,6 +57,7 @@ class Case:
 
 
 HOURS = sorted(DRAWN_MARKETS.glob("*.yaml"))
+_DEFAULT_NODE = {"env.limits.make_or_buy": True, "env.limits.check_prices": True, "env.size_estimator": True}
 _SLOW = {"env.engine_slowdown": 1.3}
 _LATE_STEP = {
     "env.horizon_s": 12_000,
@@ -63,7 +66,7 @@ _LATE_STEP = {
 }
 CASES = {
     "days": Case(DAYS, (*_WITH_TARGET, *SHIPPED), {"env.limits.make_or_buy": True}),
-    "default nodes": Case(DAYS, ("default",), {"env.limits.make_or_buy": True, "env.limits.check_prices": True}),
+    "default nodes": Case(DAYS, ("node", "constant"), _DEFAULT_NODE),
     "five days": Case(LIGHT_DAYS, _ALL),
     "steep hours": Case(HOURS, (*_ALL, *SHIPPED), episodes=8),
     "slow engines": Case(DAYS, ("learned",), _SLOW),
@@ -82,11 +85,11 @@ def score(market: Path, case: Case, contender: Contender, on_step: Callable[[Bat
     """Return attainment in %, GPU cost over always on, and starts per engine. Credit does not run out."""
     settings = {RESERVE: contender.reserve, "market.initial_credit": 100_000_000, **case.settings, **contender.settings}
     policy = load(contender.policy, seed=FIRST_SEED)
-    simulation = simulation_of(scenario(str(market)), settings)
+    simulation = simulation_of(scenario(str(market)).for_evaluation(), settings)
     batch = simulation.batch(networks=case.episodes, seed=FIRST_SEED, dispatch=policy.dispatch, autoreset=False)
     batch.world.node["disabled"] = contender.disabled
-    total = score_episodes(batch, play_episodes(batch, policy, lambda: on_step(batch)), pooled=True)
-    return [round(float(value), 3) for value in (100.0 * total.attainment, total.gpu_cost, batch.engines()["starts"].mean())]
+    total = Scores.of(batch, play_episodes(batch, policy, lambda: on_step(batch))).pooled()
+    return [round(float(value), 3) for value in (100.0 * total.attainment[0], total.gpu_cost[0], batch.engines()["starts"].mean())]
 
 
 def timeline(market: Path, contender: Contender) -> dict[str, list[int]]:

@@ -66,10 +66,14 @@ def savings(results: Results) -> str:
 
 
 def default_saving(results: Results) -> str:
-    attainment, cost, _ = _against(results["default nodes"], "default", _BASELINE)
+    scores = results["default nodes"]
+    attainment, cost, _ = _against(scores, "node", _BASELINE)
+    by_reserve, by_policy = -_against(scores, "constant", _BASELINE)[1], -_against(scores, "node", "constant")[1]
     return (
-        f"Default nodes, with `ppo_provider_v4` and the learned reserve, save {_with_interval(-cost, '.0%')} of the GPU cost of "
-        f"always on. In the worst of these markets, they lose {-attainment.min():.1f} points of attainment."
+        f"Default nodes, with `ppo_node` and the learned reserve, save {_with_interval(-cost, '.0%')} of the GPU cost of "
+        f"always on. In the worst of these markets, they lose {-attainment.min():.1f} points of attainment. "
+        f"The constant saves {_with_interval(by_reserve, '.0%')} under the same limits, "
+        f"so the policy changes the saving by {_with_interval(by_policy, '+.1%')}."
     )
 
 

@@ -11,12 +11,12 @@ from pathlib import Path
 import numpy as np
 import optuna
 
-from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.reserve.episode import Episode, play_minute
 from wwwserve.agents.reserve.objective import Cost, draw_market
 from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import COPIES, ReserveLearner
+from wwwserve.atomic_io import write_whole
 from wwwserve.conf.compose import configure
 from wwwserve.envs.demand.recorded import days
 from wwwserve.envs.market_sampler import MarketSampler

@@ -20,9 +20,9 @@ from benchmarks.scale.market import POLICY, Market
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.traffic.scenario import Episode, load
-from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
 from wwwserve.conf.run_folder import new_folder
 
 COMMAND = "python -m benchmarks.scale"

@@ -1,4 +1,4 @@
-"""A sweep on a Ray cluster of three hosts, as docs/training.md starts it; one host dies while it trains."""
+"""A sweep on a Ray cluster of three hosts, as examples/README.md starts it; one host dies while it trains."""
 
 import argparse
 import json

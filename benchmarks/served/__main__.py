@@ -1,4 +1,4 @@
-"""Scores policies as nodes serve them, beside a constant under the same limits. It continues the file of --json."""
+"""Fine-tunes a policy for each market, and scores it beside a constant under the same limits. It continues the file of --json."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -10,9 +10,9 @@ from typing import Any
 from benchmarks.measure import command_line
 from benchmarks.served import report
 from benchmarks.study import HERE, ResultFile, simulation_of
-from wwwserve import RunConfig, Simulation, configure, load, scenario, terms, train
-from wwwserve.agents.evaluation.episodes import welfare_by_episode
-from wwwserve.agents.evaluation.served import Deployment, control, play_served, shipped_provider
+from wwwserve import RunConfig, Simulation, configure, load, terms, train
+from wwwserve.agents.evaluation.scoring import Seat, lead_over_rent, score
+from wwwserve.agents.evaluation.served import control, shipped_provider
 from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
 from wwwserve.conf import read_yaml
 from wwwserve.market.quote_function import QuoteFunction
@@ -21,12 +21,6 @@ from wwwserve.reserve_model import FALLBACK
 MARKETS = sorted(HERE.glob("served/markets/*.yaml"))
 SEED = 4_000_000
 SHIPPED, CONTROL = shipped_provider(terms("open")), replace(control(terms("open")), label=report.CONTROL)
-PROVIDERS = [
-    SHIPPED,
-    *(Deployment(folder.name, str(folder)) for folder in sorted(HERE.glob("owners/trained/*"))),
-    Deployment("ppo_provider_v3", "ppo_provider_v3"),
-    CONTROL,
-]
 STRESSED = "reasoning-8-process"
 STRESSES: dict[str, dict[str, Any]] = {
     "none": {},
@@ -35,17 +29,17 @@ STRESSES: dict[str, dict[str, Any]] = {
 }
 
 
-def play(simulation: Simulation, deployments: Sequence[Deployment], episodes: int) -> dict[str, Any]:
-    """Return the metrics of each episode; gains are over the last deployment."""
-    results = [play_served(simulation, deployment, episodes, SEED) for deployment in deployments]
+def play(simulation: Simulation, seats: Sequence[Seat], episodes: int) -> dict[str, Any]:
+    """Return the metrics of each episode; gains are over the last seat."""
+    results = [score(simulation, seat, episodes, SEED) for seat in seats]
     return {
-        result.deployment.label: {
+        seat.label: {
             "attainment": result.attainment.round(5).tolist(),
             "gpu_cost": result.gpu_cost.round(3).tolist(),
-            "welfare": result.rewards.sum(axis=1).round().tolist(),
-            "gain": result.gain_over(results[-1]).round(4).tolist(),
+            "welfare": result.unshaped_welfare.round().tolist(),
+            "gain": lead_over_rent(result, results[-1]).round(4).tolist(),
         }
-        for result in results
+        for seat, result in zip(seats, results, strict=True)
     }
 
 
@@ -58,7 +52,7 @@ def fine_tuning(run: RunConfig) -> dict[str, Any]:
     row = {"cpu_s": round(process_time() - began_s), "served": card["served"], "advice": card["advice"]}
     if "quote_weights" in card:
         plain = replace(load(str(policy), seed=run.eval_first_seed), quote=QuoteFunction())
-        row["formula"] = welfare_by_episode(run, plain, run.eval_first_seed, run.eval_seeds).round().tolist()
+        row["formula"] = score(run, plain, run.eval_seeds, run.eval_first_seed).welfare.round().tolist()
         row["learned"] = result.evaluation.played[card["name"]].metrics["welfare"].round().tolist()
     return row | {"stress": stress(run, policy)} if run.env.name == STRESSED else row
 
@@ -68,27 +62,20 @@ def stress(run: RunConfig, policy: Path) -> dict[str, Any]:
     _, low, high = run.env.providers[0].demand.schedule[0]
     step = {"env.recorded": None, "env.horizon_s": 7200, "env.arrivals_until_s": 7200}
     schedule = {"env.providers.0.demand.schedule": [[3600, low / 3, high / 3], [7200, low, high]]}
-    deployments = [Deployment("fine-tuned", str(policy), FALLBACK), Deployment("random", "random", FALLBACK)]
-    deployments += [replace(CONTROL, reserve=FALLBACK), SHIPPED]
+    seats = [Seat(str(policy), {"reserve": FALLBACK}, "fine-tuned"), Seat("random", {"reserve": FALLBACK}, "random")]
+    seats += [CONTROL.with_limits(reserve=FALLBACK), SHIPPED]
     cases = STRESSES | {"demand triples": {**step, **schedule}}
-    return {name: play(simulation_of(run.env, settings), deployments, 4) for name, settings in cases.items()}
+    return {name: play(simulation_of(run.env, settings), seats, 4) for name, settings in cases.items()}
 
 
 def main() -> None:
-    parser = command_line("served", __doc__, "one market and one seed")
-    parser.add_argument("study", choices=report.TABLES)
-    args = parser.parse_args()
-    file, limit = ResultFile(args.json), 1 if args.quick else None
-    code = fingerprint("benchmarks.served.__main__:main", PROVIDERS, sources=TRAINING_SOURCES)
-    if args.study == "providers":
-        for market in MARKETS[:limit]:
-            simulation = simulation_of(scenario(str(market)), {"market.initial_credit": 100_000_000})
-            file.update(("markets", market.stem), [code, simulation.env], partial(play, simulation, PROVIDERS, 4))
-    else:
-        for market in MARKETS[:limit]:
-            run = configure(RunConfig, ["preset=finetune", f"env={market}", "tracking=none"])
-            file.update(("markets", market.stem, str(run.seed)), [code, run], partial(fine_tuning, run))
-    print(report.TABLES[args.study](file.current))
+    args = command_line("served", __doc__, "one market").parse_args()
+    file = ResultFile(args.json)
+    code = fingerprint("benchmarks.served.__main__:main", sources=TRAINING_SOURCES)
+    for market in MARKETS[: 1 if args.quick else None]:
+        run = configure(RunConfig, ["preset=finetune", f"env={market}", "tracking=none"])
+        file.update(("markets", market.stem, str(run.seed)), [code, run], partial(fine_tuning, run))
+    print(report.finetune_table(file.current))
 
 
 if __name__ == "__main__":

@@ -15,12 +15,12 @@ from benchmarks.served.__main__ import CONTROL, MARKETS, SEED, SHIPPED
 from benchmarks.served.report import AS_TRAINED, FORMULA, ROUTER, SEAT, SLOW, TRAINED, WAVES, as_trained_tables, owner_table
 from benchmarks.study import cached, simulation_of
 from wwwserve import PolicyError, RunConfig, Simulation, configure, scenario
-from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.evaluation.served import Deployment, play_served
+from wwwserve.agents.evaluation.scoring import Seat, score
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.registry import advised_make_or_buy, advised_reserve, read_card
+from wwwserve.agents.policies.registry import advised_limits, advised_reserve, read_card
 from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.agents.training.reporting.advice import limits_for_rival, rival_with_best_limits
+from wwwserve.atomic_io import write_results
 from wwwserve.games import OPEN
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
@@ -28,65 +28,65 @@ EPISODES, SLOW_EPISODES, WINDOWS = 512, 48, 8
 WINDOW_S = 3 * 3600.0
 
 
-def play(simulation: Simulation, deployment: Deployment, episodes: int, among: Deployment | None) -> dict[str, Any]:
-    result = play_served(simulation, deployment, episodes, SEED, among=among)
-    columns = {"attainment": result.attainment, "gpu_cost": result.gpu_cost, "welfare": result.rewards.sum(axis=1)}
+def play(simulation: Simulation, seat: Seat, episodes: int, among: Seat | None) -> dict[str, Any]:
+    result = score(simulation, among or seat, episodes, SEED, own={0: seat} if among else None)
+    columns = {"attainment": result.attainment, "gpu_cost": result.gpu_cost, "welfare": result.unshaped_welfare}
     columns |= {"rent": result.rent.sum(axis=1), "handed_over": result.handed_over}
-    columns |= {"own_reward": result.rewards[:, 0], "own_rent": result.rent[:, 0]}
+    columns |= {"own_reward": result.unshaped_rewards[:, 0], "own_rent": result.rent[:, 0]}
     return {name: np.round(values, 4).tolist() for name, values in columns.items()}
 
 
-def scores(simulation: Simulation, deployment: Deployment, episodes: int, among: Deployment | None = None) -> dict[str, Any]:
+def scores(simulation: Simulation, seat: Seat, episodes: int, among: Seat | None = None) -> dict[str, Any]:
     """Do `play`, unless its result is cached. The policies must be names or folders."""
-    unnamed = [one and replace(one, label="", check_prices=one.check_prices is not False) for one in (deployment, among)]
+    unnamed = [one and replace(one, label="") for one in (seat, among)]
     inputs = ["benchmarks.served.as_trained:play", simulation.env, simulation.market, episodes, *unnamed]
-    return dict(cached(Path("runs/served", simulation.env.name), inputs, partial(play, simulation, deployment, episodes, among)))
+    return dict(cached(Path("runs/served", simulation.env.name), inputs, partial(play, simulation, seat, episodes, among)))
 
 
 def in_windows(market: Path) -> Simulation:
     return simulation_of(windows_of(scenario(str(market)), WINDOW_S), {"market.initial_credit": 100_000_000})
 
 
-def as_advised(folder: str) -> Deployment:
+def as_advised(folder: str) -> Seat:
     """Read a policy of `python train.py` from the command line."""
     try:
         card = read_card(Path(folder))
     except PolicyError as error:
         raise ArgumentTypeError(error) from None
-    if (reserve := advised_reserve(card)) is None:
+    if advised_reserve(card) is None:
         raise ArgumentTypeError(f"the card in {folder} advises no reserve; let its training finish")
-    return Deployment(TRAINED, folder, reserve, as_trained=True, make_or_buy=advised_make_or_buy(card))
+    return Seat(folder, advised_limits(card), TRAINED)
 
 
-def limits_of(deployment: Deployment) -> str:
-    limits = AS_TRAINED if deployment.as_trained else deployment.reserve or "none"
-    if deployment.label != OPEN.rival:
+def limits_of(seat: Seat) -> str:
+    limits = AS_TRAINED if seat.limit("as_trained") else seat.limit("reserve") or "none"
+    if seat.label != OPEN.rival:
         return limits
-    lifted = {"make-or-buy": deployment.make_or_buy, "price check": deployment.check_prices}
+    lifted = {"make-or-buy": seat.limit("make_or_buy"), "price check": seat.limit("check_prices")}
     return ", no ".join([limits, *(name for name, applies in lifted.items() if applies is False)])
 
 
-def cases(trained: list[Deployment], rivals: list[Deployment]) -> Iterator[tuple[str, Simulation, Deployment, int]]:
+def cases(trained: list[Seat], rivals: list[Seat]) -> Iterator[tuple[str, Simulation, Seat, int]]:
     """Yield the name of a market, its simulation, what is served there, and the number of episodes."""
-    waves, router = scenario("waves"), Deployment(ROUTER, ROUTER, FALLBACK, as_trained=True)
+    waves, router = scenario("waves"), Seat(ROUTER, {"reserve": FALLBACK, "as_trained": True}, ROUTER)
     plain = [
-        Deployment(one.label + quote, f"{one.policy}{quote}", reserve)
+        Seat(f"{one.policy}{quote}", {"reserve": reserve}, one.label + quote)
         for one, (quote, reserve) in product([*trained, router], [("", FALLBACK), (FORMULA, FALLBACK), ("", LEARNED)])
     ]
-    for deployment in *trained, router, *rivals, *plain, SHIPPED, CONTROL, replace(CONTROL, reserve=FALLBACK):
-        yield WAVES, simulation_of(waves, {}), deployment, EPISODES
+    for seat in *trained, router, *rivals, *plain, SHIPPED, CONTROL, CONTROL.with_limits(reserve=FALLBACK):
+        yield WAVES, simulation_of(waves, {}), seat, EPISODES
     for name in "always_on", "local_only":
-        yield WAVES, simulation_of(waves, {"env.limits.target_attainment": None}), Deployment(name, name, ""), EPISODES
-    for market, deployment in product(MARKETS, [*trained, CONTROL]):
-        yield market.stem, in_windows(market), deployment, WINDOWS
+        yield WAVES, simulation_of(waves, {"env.limits.target_attainment": None}), Seat(name, None, name), EPISODES
+    for market, seat in product(MARKETS, [*trained, CONTROL]):
+        yield market.stem, in_windows(market), seat, WINDOWS
     for one in trained:
-        for deployment in one, Deployment(one.label, one.policy, FALLBACK):
-            yield SLOW, simulation_of(waves, {"env.engine_slowdown": 1.3}), deployment, SLOW_EPISODES
+        for seat in one, Seat(one.policy, {"reserve": FALLBACK}, one.label):
+            yield SLOW, simulation_of(waves, {"env.engine_slowdown": 1.3}), seat, SLOW_EPISODES
 
 
-def owner_row(owner: Deployment, episodes: int) -> dict[str, Any]:
+def owner_row(owner: Seat, episodes: int) -> dict[str, Any]:
     """Seat a policy among rivals that have its limits."""
-    waves, peers = simulation_of(scenario("waves"), {}), owner.with_equal_limits(OPEN.rival, OPEN.rival)
+    waves, peers = simulation_of(scenario("waves"), {}), owner.with_policy(OPEN.rival, OPEN.rival)
     rewards = {
         "own_reward": scores(waves, owner, episodes, peers)["own_reward"],
         "reference": scores(waves, peers, episodes)["own_reward"],
@@ -110,7 +110,7 @@ def main() -> None:
         }
         for market, simulation, one, count in cases(args.trained, limits_for_rival(run))
     ]
-    owners = *args.trained, Deployment(ROUTER, ROUTER, FALLBACK, as_trained=True), SHIPPED
+    owners = *args.trained, Seat(ROUTER, {"reserve": FALLBACK, "as_trained": True}, ROUTER), SHIPPED
     rows += [owner_row(owner, 2 if args.quick else EPISODES) for owner in owners]
     results = source()._asdict() | {"rows": rows, "rival": limits_of(rival_with_best_limits(run))}
     if args.json:

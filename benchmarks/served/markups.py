@@ -9,18 +9,22 @@ from typing import Any
 from benchmarks.measure import command_line
 from benchmarks.owners.make_or_buy import MARKETS as LIGHT_MARKETS
 from benchmarks.quote.nodes import config_of
-from benchmarks.served.__main__ import MARKETS, SEED, SHIPPED
+from benchmarks.served.__main__ import MARKETS, SEED
 from benchmarks.served.as_trained import EPISODES, in_windows, scores
 from benchmarks.served.report import MARKUP_TABLES
 from benchmarks.study import DAYS, DRAWN_MARKETS, cached, simulation_of
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.tools.compare.metric_diff import rewards
 from wwwserve import scenario
-from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.evaluation.scoring import Seat
 from wwwserve.agents.git_info import source
+from wwwserve.atomic_io import write_results
+from wwwserve.limits import DEFAULT_NODE
 from wwwserve.market.action import PRICE_LEVELS
 
-RULES = {"checked": SHIPPED, "former": replace(SHIPPED, check_prices=False)}
+NODE = Seat("ppo_provider_v4", DEFAULT_NODE, "ppo_provider_v4")
+"""Its own markup is fixed, so the others differ from it by their price alone."""
+RULES = {"checked": NODE, "former": NODE.with_limits(check_prices=False)}
 GROUPS = {
     "eight recorded markets": (MARKETS, 8),
     "15 recorded days": (DAYS, 4),
@@ -32,7 +36,7 @@ SCHEDULER_EPISODES, SCHEDULER_NODES, SCHEDULER_LEVELS = 12, (4, 5, 6), (2, 4)
 
 
 def at_level(level: int) -> str:
-    return f"{SHIPPED.policy}:x-x-x-{level}"
+    return f"{NODE.policy}:x-x-x-{level}"
 
 
 def in_waves(episodes: int) -> dict[str, Any]:
@@ -65,7 +69,7 @@ def among_expensive_peers(*, is_quick: bool) -> dict[str, list[float]]:
     rows: dict[str, list[float]] = {}
     owners = {"gossiped markups": (False, False), "price check": (False, True), "price check and make-or-buy": (True, True)}
     for (name, (make_or_buy, check_prices)), market in product(owners.items(), LIGHT_MARKETS[: 2 if is_quick else None]):
-        owner = replace(SHIPPED, make_or_buy=make_or_buy, check_prices=check_prices)
+        owner = NODE.with_limits(make_or_buy=make_or_buy, check_prices=check_prices)
         played = scores(in_windows(market), owner, 2, replace(owner, policy=EXPENSIVE))
         rows.setdefault(name, []).append(round(sum(played["own_reward"]) / sum(played["own_rent"]), 4))
     return rows
@@ -73,7 +77,7 @@ def among_expensive_peers(*, is_quick: bool) -> dict[str, list[float]]:
 
 def on_schedulers(nodes: int, seed: int, horizon_s: int) -> dict[str, float]:
     """Return the first owner's reward in one episode by its markup, and its rent."""
-    policy = str(SHIPPED.policy)
+    policy = str(NODE.policy)
     episode, row = config_of([policy], nodes, horizon_s, seed).simulate([]), {}
     for name, first in {"reference": policy, **{str(PRICE_LEVELS[level]): at_level(level) for level in SCHEDULER_LEVELS}}.items():
         result = VirtualMarket(episode, policy, first=first).play()

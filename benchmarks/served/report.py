@@ -5,27 +5,14 @@ import numpy as np
 from benchmarks.baselines.report import format_means, lead
 from benchmarks.published import Found, kept
 from wwwserve.agents.benchmark.reports import markdown
-from wwwserve.agents.evaluation.served import standard_error
-from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
-from wwwserve.agents.policies.registry import OPEN_POLICY
+from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error, mean_over_runs, standard_error
+from wwwserve.agents.policies.registry import NODE_POLICIES, OPEN_POLICY
 from wwwserve.games import OPEN
 from wwwserve.reserve_model import LEARNED
 
 CONTROL, TRAINED, ROUTER, FORMULA = "constant", "python train.py", "ppo_router", "+formula"
 AS_TRAINED, WAVES, SLOW, SEAT = "as trained", "waves", "slow", "seat"
-RIVALS, DEFAULT_NODES = "rivals", "default nodes"
-
-
-def providers_table(results: Found) -> str:
-    markets = results["markets"]
-    names = [name for name in next(iter(markets.values())) if name != CONTROL]
-    gains = np.array([[played[name]["gain"] for name in names] for played in markets.values()])
-    rows = [
-        [market, *(f"{gain.mean():+.3f} ±{standard_error(gain):.3f}" for gain in row)]
-        for market, row in zip(markets, gains, strict=True)
-    ]
-    rows.append(["mean", *(f"{gain:+.3f}" for gain in gains.mean(axis=(0, 2)))])
-    return markdown(["gain", *(name.replace("seed_", "seed ") if "seed_" in name else f"`{name}`" for name in names)], rows)
+RIVALS = "rivals"
 
 
 def scores_of(results: Found, market: str, policy: str, limits: str) -> dict[str, Array]:
@@ -69,7 +56,7 @@ def served_table(results: Found) -> str:
         (ROUTER, AS_TRAINED): f"`{ROUTER}`",
         (TRAINED, AS_TRAINED): "`make train`",
         (OPEN.rival, results["rival"]): "the rival",
-        (OPEN_POLICY, LEARNED): "the default provider",
+        (OPEN_POLICY, LEARNED): f"`{OPEN_POLICY}`",
         (CONTROL, LEARNED): "the constant",
         ("always_on", "none"): "`always_on`",
         ("local_only", "none"): "`local_only`",
@@ -89,15 +76,29 @@ def gain_by_leaving(results: Found, market: str, search: str) -> str:
     return _difference(np.array([row[search]["own_reward"]]), np.array([row["reference"]]))
 
 
+def best_response_gains(results: Found, policy: str) -> tuple[Array, Array]:
+    """Return what the best response gains, and what staying earns, as (training runs, episodes)."""
+    rows = [row for market, row in results["markets"].items() if market.partition(" seed=")[0] == policy]
+    staying = np.array([row["reference"] for row in rows])
+    return np.array([row[row["best"]]["own_reward"] for row in rows]) - staying, staying
+
+
 def leaving_table(results: Found) -> str:
-    labels = {RIVALS: "the rival", TRAINED: "`make train`", DEFAULT_NODES: "default nodes"}
-    rows = []
+    """The response that validation has chosen is bold."""
+    rows, sentences = [], []
     for market, row in results["markets"].items():
-        constant, *others = (gain_by_leaving(results, market, search) for search in ("constant", "rule", "ppo", "continued"))
-        levels = row["constant"]["chosen"].removeprefix("constant:")
-        rows.append([labels[market], f"{np.mean(row['reference']):,.0f}", f"{constant} `{levels}`", *others])
+        gains = {search: gain_by_leaving(results, market, search) for search in ("constant", "rule", "ppo", "continued")}
+        gains["constant"] += f" `{row['constant']['chosen'].removeprefix('constant:')}`"
+        policy, _, seed = market.replace(TRAINED, "make train").partition(" seed=")
+        label = "the rival" if market == RIVALS else f"`{policy}`" + (seed and f", seed {seed}")
+        cells = (f"**{gain}**" if search == row["best"] else gain for search, gain in gains.items())
+        rows.append([label, f"{np.mean(row['reference']):,.0f}", *cells])
+    for policy, label in (TRAINED, "make train"), (OPEN_POLICY, OPEN_POLICY):
+        pooled, staying = best_response_gains(results, policy)
+        gain, percent = cell(mean_over_runs(pooled), "+z,.0f"), cell(mean_over_runs(100.0 * pooled / staying.mean()), "+z.1f")
+        sentences.append(f"Over the seeds of `{label}`, the best response gains {gain}, or in percent {percent}.")
     searches = "best constant", "the rival, tuned for the seat", "PPO from scratch", "PPO from their policy"
-    return markdown(["all others", "staying earns", *searches], rows)
+    return "\n".join([markdown(["all others", "staying earns", *searches], rows), "", *sentences])
 
 
 def _percent_over(values: Array, reference: Array) -> str:
@@ -128,7 +129,7 @@ def verdict() -> str:
     return markdown(["policy", "one owner switches: its reward", "all switch: their total reward", "attainment", "GPU cost"], rows)
 
 
-def _with_margin(values: Array, form: str) -> str:
+def with_margin(values: Array, form: str) -> str:
     return f"{values.mean():+z{form}} ±{margin_of_error(values):{form}}"
 
 
@@ -141,9 +142,9 @@ def markups_table(results: Found) -> str:
         for column, played in enumerate(results["waves"].values()):
             if own := played.get(markup):
                 usual = played["reference"]
-                gains[column] = _with_margin(np.subtract(own["own_reward"], usual["own_reward"]) / np.mean(own["own_rent"]), ".2f")
-                points[column] = _with_margin(100.0 * np.subtract(own["attainment"], usual["attainment"]), ".2f")
-        on_schedulers = _with_margin((live[markup] - live["reference"]) / live["rent"].mean(), ".2f") if markup in live else ""
+                gains[column] = with_margin(np.subtract(own["own_reward"], usual["own_reward"]) / np.mean(own["own_rent"]), ".2f")
+                points[column] = with_margin(100.0 * np.subtract(own["attainment"], usual["attainment"]), ".2f")
+        on_schedulers = with_margin((live[markup] - live["reference"]) / live["rent"].mean(), ".2f") if markup in live else ""
         rows.append([markup, gains[0], on_schedulers, gains[1], *points])
     heads = ["fixed markup", "gain", "gain on schedulers", "gain, unchecked", "attainment, points", "attainment, unchecked"]
     return markdown(heads, rows)
@@ -158,13 +159,13 @@ def price_check_table(results: Found) -> str:
             welfare.append((sum(own["welfare"]) - sum(former["welfare"])) / sum(own["rent"]))
             points[name] = 100.0 * (np.mean(own["attainment"]) - np.mean(former["attainment"]))
         worst = min(points, key=points.__getitem__)
-        rows.append([group, _with_margin(np.array(welfare), ".3f"), f"{points[worst]:+z.2f}", worst])
+        rows.append([group, with_margin(np.array(welfare), ".3f"), f"{points[worst]:+z.2f}", worst])
     return markdown(["markets", "welfare, over the rent", "points in the worst market", "which is"], rows)
 
 
 def protection_table(results: Found) -> str:
     (first, reference), *others = results["expensive"].items()
-    rows = [[name, _with_margin(np.subtract(rewards, reference), ".2f")] for name, rewards in others]
+    rows = [[name, with_margin(np.subtract(rewards, reference), ".2f")] for name, rewards in others]
     return markdown(["an owner's protection", f"gain over {first}"], rows)
 
 
@@ -215,7 +216,7 @@ def finetune_table(results: Found) -> str:
         run = runs["0"]
         row = _advised(run)
         gains.append(row["gain"])
-        advice = "shipped" if row["policy"] == OPEN_POLICY else row["reserve"]
+        advice = "shipped" if row["policy"] in NODE_POLICIES else row["reserve"]
         cells = f"{row['gain']:+.3f} ±{row['gain_error']:.3f}", f"{row['attainment']:.1%}", f"{run['served'][0]['gain']:+.2f}"
         rows.append([market, advice, *cells, _quote_gain(run), str(run["cpu_s"])])
     rows.append(["mean", "", f"{np.mean(gains):+.3f}", "", "", "", ""])
@@ -232,4 +233,3 @@ def stress_table(results: Found) -> str:
 
 
 MARKUP_TABLES = {"markups": markups_table, "price_check": price_check_table, "protection": protection_table}
-TABLES = {"providers": providers_table, "finetune": finetune_table}

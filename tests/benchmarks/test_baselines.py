@@ -7,12 +7,12 @@ import pytest
 
 from benchmarks.baselines.report import CENTRAL_RULE, NODE_RULE, lead, open_scores
 from benchmarks.baselines.rules import RULES, Rule
-from benchmarks.baselines.search import evolve
 from benchmarks.owners.report import days_table
 from benchmarks.published import kept
 from wwwserve import RunConfig, configure, load
 from wwwserve.agents.benchmark.entries import play
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
+from wwwserve.agents.exploit.search import evolve
 
 
 def test_search_finds_the_optimum_although_generations_have_different_episodes():

@@ -1,4 +1,4 @@
-"""The study of both games: its searches, its measures, and the claims of docs/games.md."""
+"""The study of both games: its searches, its measures, and the claims of benchmarks/games/README.md."""
 
 import numpy as np
 import pytest
@@ -39,12 +39,12 @@ def test_deviators_are_every_third_provider_that_is_present(monkeypatch):
     play_episodes = episodes.play_episodes
     steps, rewards = [], []
 
-    def record(market, policy, on_install):
+    def record(market, policy, *_, on_install):
         trajectory = play_episodes(market, policy, on_actions=lambda actions: steps.append(actions[0].copy()))
         rewards.extend(trajectory.unshaped_rewards[0, : market.present()[0]])
         return trajectory
 
-    monkeypatch.setattr(episodes, "play_episodes", record)
+    monkeypatch.setattr("wwwserve.agents.evaluation.scoring.play_episodes", record)
     [reward] = heads.deviator_reward(run_config("dispatch"), "ppo_wwwserve", ":0-x-x", TEST_SEED, range(1))
     ever_accepts = np.any(steps, axis=0)[: len(rewards), 0]
     assert ever_accepts.tolist() == [provider % 3 > 0 for provider in range(len(rewards))]

@@ -1,4 +1,4 @@
-"""Each caller of `play_lineup` keeps its seeds, seats and batch sizes. The figures are those of 0.15.0."""
+"""Each caller of `score` keeps its seeds, seats and batch sizes. The figures are those of 0.15.0."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -16,8 +16,8 @@ from benchmarks.quote import __main__ as quote
 from wwwserve import Simulation, configure, load, scenario, terms
 from wwwserve.agents.benchmark import entries
 from wwwserve.agents.evaluation import crossplay
-from wwwserve.agents.evaluation.served import Deployment, play_served
-from wwwserve.reserve_model import FALLBACK
+from wwwserve.agents.evaluation.scoring import Seat, score
+from wwwserve.reserve_model import FALLBACK, LEARNED
 
 pytestmark = pytest.mark.long
 
@@ -32,8 +32,8 @@ def crossplay_table():
 
 
 def served(*, as_trained):
-    owner = Deployment("", "ppo_router", FALLBACK, as_trained, check_prices=False)
-    result = play_served(waves(), owner, 2, 7, among=Deployment("", "ppo_provider_v4", check_prices=False))
+    owner = Seat("ppo_router", {"reserve": FALLBACK, "as_trained": as_trained, "check_prices": False})
+    result = score(waves(), Seat("ppo_provider_v4", {"reserve": LEARNED, "check_prices": False}), 2, 7, own={0: owner})
     return [result.rewards[:, 0].sum(), result.attainment.sum(), result.gpu_cost.sum(), result.rent.sum(), result.handed_over.sum()]
 
 

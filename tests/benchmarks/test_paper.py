@@ -6,13 +6,13 @@ from benchmarks import tuned_paper
 from benchmarks.baselines.report import open_scores
 from benchmarks.paper import latencies, report
 from benchmarks.published import SETTINGS, TUNED, kept, settings_of
-from wwwserve import Simulation, load, scenario, terms
+from wwwserve import ConfigError, Simulation, load, scenario, terms
 from wwwserve.agents.benchmark.entries import settings_digest
-from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import merge
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.conf import FOLDER
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 LATENCIES, TUNING = kept("simulator/paper-latencies"), kept("simulator/paper-tuned")
 WORKLOAD = "env.workloads.reasoning"
@@ -26,10 +26,9 @@ def test_scenario_has_the_fitted_lengths_and_no_warning(name, caplog):
     assert not caplog.text
 
 
-@pytest.mark.parametrize("change", ["max_tokens=4000", "lengths.output_median=5000"])
-def test_truncation_is_reported_after_a_change(change, caplog):
-    latencies.simulation_of("setting-1", f"{WORKLOAD}.{change}")
-    assert "outputs are truncated" in caplog.text
+def test_other_lengths_are_not_truncated_unasked():
+    with pytest.raises(ConfigError, match="outputs are truncated"):
+        latencies.simulation_of("setting-1", f"{WORKLOAD}.lengths.output_median=5000")
 
 
 @pytest.mark.long
@@ -52,7 +51,7 @@ def test_benchmark_task_keeps_the_digest_of_0_9_0():
 def test_shipped_policy_is_no_worse_than_a_load_balancer_with_shorter_answers(setting):
     simulation = latencies.simulation_of(setting, f"{WORKLOAD}.lengths=reasoning")
     policies = "ppo_general", "least_requests"
-    evaluation = merge([run_seeds(simulation, load(name), 24, FIRST_SEED) for name in policies])
+    evaluation = merge([score(simulation, load(name), 24, FIRST_SEED, record=True).evaluation for name in policies])
     assert evaluation.difference(*policies, "slo_attainment").low >= -0.005
     for metric in ("latency_s_mean", "latency_s_p95"):
         ours, balancer = (evaluation.estimate(name, metric).point for name in policies)

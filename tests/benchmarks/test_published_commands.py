@@ -12,7 +12,7 @@ import pytest
 from tests.deploy.boot import copy_working_tree
 
 ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *(page for folder in ("docs", "benchmarks") for page in (ROOT / folder).rglob("*.md"))]
+PAGES = [ROOT / "README.md", *(page for folder in ("docs", "benchmarks", "examples") for page in (ROOT / folder).rglob("*.md"))]
 COMMANDS = sorted(
     {found.strip() for page in PAGES for found in re.findall(r"python -m benchmarks\.([^`#\n]*)", page.read_text("utf-8"))}
 )
@@ -32,11 +32,9 @@ NOT_RUN = {
 """Patterns of commands, with their reasons."""
 EXAMPLES = {
     r"served.(as_trained|seat)|quote.nodes": {"FOLDER": POLICY},
-    r"served ": {"STUDY": "providers"},
     r"paper": {"STUDY": "latencies"},
     r"plan": {"PART": "scale"},
     r"elastic": {"PART": "tune"},
-    r"compare_training": {"NAME": "social"},
     r"reserve.tune": {"CPU_SECONDS": "0", "420": "0"},
     r"fleets.live": {"[SCENARIO ...] ": ""},
     r"markets.average": {"STAGE...": f"{POLICY} benchmarks/served/trained/seed_1"},
@@ -46,7 +44,6 @@ EXAMPLES = {
 """What stands for the placeholders of matching commands."""
 SMALLEST = {
     r"collusion": "--sellers 2 --runs 0 --seeds 2 --decisions 512 --episodes 2",
-    r"compare_training": "seeds=[0,1] steps=4000 episodes=2",
     r"elastic tune": "--trials 1",
     r"fleets.live": "short.yaml",
     r"fleets.tune": "--generations 1",
@@ -83,7 +80,7 @@ def checkout(tmp_path_factory):
     (history / ".git").rename(folder / ".git")
     fleet = (folder / "benchmarks/fleets/scenarios/01-code-2-container.yaml").read_text()
     (folder / "short.yaml").write_text(fleet.replace("7200", "300"))
-    tutorial = (folder / "docs/tutorials/population.md").read_text("utf-8")
+    tutorial = (folder / "examples/README.md").read_text("utf-8")
     for name, text in re.findall(r"cat > (\S+) <<'END'\n(.*?)END", tutorial, re.DOTALL):
         (folder / name).write_text(text)
     return folder

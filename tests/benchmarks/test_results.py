@@ -14,13 +14,15 @@ from PIL import Image
 from benchmarks import figures, results
 from benchmarks.published import KEPT, SETTINGS, benchmark, kept, settings_of
 from benchmarks.results import PAGES, ROOT, fill
+from benchmarks.served import default_report
 from wwwserve.agents.benchmark import entries, run
 from wwwserve.agents.benchmark.reports import mechanisms
 from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, SEEDS
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
-from wwwserve.agents.evaluation.statistics import estimate, mean
+from wwwserve.agents.evaluation.statistics import estimate, margin_of_error, mean, mean_over_runs
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.registry import SHIPPED
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
@@ -52,7 +54,7 @@ def cited_commits() -> dict[Path, list[str]]:
     by_folder = read_yaml(KEPT / "commits.yaml")
     cited = {
         path: COMMIT.findall(path.read_text("utf-8"))
-        for path in (*KEPT.rglob("*.json"), *ROOT.glob("policies_trained/*/card.yaml"))
+        for path in (*KEPT.rglob("*.json"), *(card for folder in SHIPPED for card in folder.glob("*/card.yaml")))
     }
     return cited | {path: [commit] for folder, commit in by_folder.items() for path in (KEPT / folder).glob("*.json")}
 
@@ -189,9 +191,17 @@ def test_the_readme_has_no_handwritten_table_of_figures() -> None:
 
 
 def test_the_readme_repeats_the_measured_saving_of_default_nodes() -> None:
-    saving, _, _, lost = re.findall(r"\b\d[\d.]*%?", results.TABLES["default_saving"](kept("simulator/reserve")))
+    saving, _, _, lost, *_ = re.findall(r"\b\d[\d.]*%?", results.TABLES["default_saving"](kept("simulator/reserve")))
     readme = " ".join((ROOT / "README.md").read_text("utf-8").split())
     assert f"save {saving} of the GPU cost" in readme and f"at most {lost} points" in readme
+
+
+def test_the_default_provider_is_better_for_its_owner_and_as_safe_as_its_predecessor() -> None:
+    found = kept("simulator/default")
+    assert mean_over_runs(default_report.owner_gains(found, "ppo_node")).low > 0.0
+    assert default_report.recorded_gains(found, "ppo_node").mean(axis=(1, 2)).min() > -0.05
+    for markets in found["safety"].values():
+        assert all(points.mean() + margin_of_error(points) > -0.3 for points in default_report.attainment_changes(markets).values())
 
 
 def test_the_readmes_first_screen_repeats_its_table() -> None:

@@ -1,4 +1,4 @@
-# demand: servegen_m_large, day 0; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: servegen_m_large, day 0; its credit and licence are in envs/demand/data/days
 defaults: [_base, _world]
 name: 01-summary-6-container
 horizon_s: 86400

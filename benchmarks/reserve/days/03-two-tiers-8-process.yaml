@@ -1,4 +1,4 @@
-# demand: azure2024_conv, day 5; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: azure2024_conv, day 5; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 03-two-tiers-8-process
 horizon_s: 86400

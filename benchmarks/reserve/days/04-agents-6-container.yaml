@@ -1,4 +1,4 @@
-# demand: servegen_m_small, day 4; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: servegen_m_small, day 4; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 04-agents-6-container
 horizon_s: 86400

@@ -1,4 +1,4 @@
-# demand: servegen_m_small, day 6; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: servegen_m_small, day 6; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 05-chat-8-cloud
 horizon_s: 86400

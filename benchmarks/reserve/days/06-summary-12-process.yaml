@@ -1,4 +1,4 @@
-# demand: azure2024_code, day 6; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: azure2024_code, day 6; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 06-summary-12-process
 horizon_s: 86400

@@ -1,4 +1,4 @@
-# demand: azure2024_conv, day 6; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: azure2024_conv, day 6; its credit and licence are in envs/demand/data/days
 defaults: [_base, _world]
 name: 07-reasoning-4-container
 horizon_s: 86400

@@ -1,4 +1,4 @@
-# demand: servegen_m_mid, day 6; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: servegen_m_mid, day 6; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 08-two-tiers-12-cloud
 horizon_s: 86400

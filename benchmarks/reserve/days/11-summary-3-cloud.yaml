@@ -1,4 +1,4 @@
-# demand: servegen_mm_image, day 0; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: servegen_mm_image, day 0; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 11-summary-3-cloud
 horizon_s: 86400

@@ -1,4 +1,4 @@
-# demand: azure2024_code, day 5; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: azure2024_code, day 5; its credit and licence are in envs/demand/data/days
 defaults: [_base, _world]
 name: 12-reasoning-8-process
 horizon_s: 86400

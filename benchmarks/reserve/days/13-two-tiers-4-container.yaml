@@ -1,4 +1,4 @@
-# demand: servegen_m_mid, day 4; its credit and licence are in envs/wwwserve/demand/data/days
+# demand: servegen_m_mid, day 4; its credit and licence are in envs/demand/data/days
 defaults: [_base, _lab]
 name: 13-two-tiers-4-container
 horizon_s: 86400
