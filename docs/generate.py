@@ -9,6 +9,7 @@ from dataclasses import fields
 from functools import partial
 from pathlib import Path
 
+from docs.observation_tables import action_table, fleet_table, observation_table
 from docs.scenario_keys import scenario_tables
 from live_bridge.cli import JOBS
 from live_bridge.tools.generate_docs import TABLES as NODE_TABLES
@@ -18,39 +19,38 @@ from wwwserve.agents.evaluation.metrics import METRICS, TRAINING_METRICS
 from wwwserve.cli import COMMANDS
 from wwwserve.envs.config_files import terms
 from wwwserve.envs.demand.trace_formats import FORMATS
-from wwwserve.envs.generate_docs import page as environment_page
 from wwwserve.games import GAMES
 from wwwserve.market.market_config import MarketConfig
 
 DOCS = Path(__file__).parent
 PAPER_TERMS = ("paper_", "central_", "dispatch_interval_s", "escrow", "duellists_judge", "min_judges")
 """Prefixes of the terms that only the paper's experiments change."""
-FIRST_POLICIES = ("ppo_waves", "ppo_provider_v4", "ppo_fleet_v2")
 COMMAND_GUIDES = {
     "train": "training.md",
     "evaluate": "metrics.md#protocol",
-    "plan": "plan.md",
-    "crossplay": "policies.md#cross-play",
-    "benchmark": "leaderboard.md",
+    "plan": "check.md#plan-from-your-traffic",
+    "exploit": "training.md#measure-exploitability",
+    "crossplay": "policies.md#by-name",
+    "benchmark": "algorithm.md#evaluate-and-serve",
     "policies": "policies.md",
-    "record": "calibration.md#compare-with-the-simulator",
-    "tune": "training.md#hyperparameter-search",
+    "record": "check.md#compare-nodes-with-the-simulator",
+    "tune": "training.md#compare-seeds",
     "serve": "live.md",
-    "pause": "engines.md#take-a-gpu-back",
-    "resume": "engines.md#take-a-gpu-back",
-    "invite": "live.md#connect-machines",
-    "members": "live.md#members",
+    "pause": "engines.md#start-and-stop-engines",
+    "resume": "engines.md#start-and-stop-engines",
+    "invite": "live.md#shared-with-others",
+    "members": "networks.md#members",
     "doctor": "monitoring.md",
-    "up": "calibration.md#run-it-in-a-live-market",
-    "compare": "calibration.md#compare-with-the-simulator",
-    "check": "calibration.md#check-it-on-gpus",
-    "calibrate": "calibration.md#calibrate-an-engine",
-    "replay": "monitoring.md#event-log",
-    "ledger": "live.md#credit-and-the-ledger",
-    "keys": "http_api.md#api-keys-and-limits",
-    "usage": "http_api.md#api-keys-and-limits",
-    "statement": "trade.md#statement",
-    "fake-engine": "engines.md#supported-engines",
+    "up": "check.md#compare-nodes-with-the-simulator",
+    "compare": "check.md#compare-nodes-with-the-simulator",
+    "check": "check.md#check-it-on-gpus",
+    "calibrate": "check.md#calibrate-an-engine",
+    "replay": "monitoring.md#alerts-logs-and-traces",
+    "ledger": "networks.md",
+    "keys": "http_api.md#api-keys",
+    "usage": "http_api.md#api-keys",
+    "statement": "networks.md#the-statement",
+    "fake-engine": "engines.md",
 }
 
 
@@ -93,27 +93,37 @@ def terms_table() -> str:
 
 
 def games_table() -> str:
-    rows = []
-    for game in sorted(GAMES, key=lambda game: not game.id):
-        title = f"**{game.title}**" if game.id else f"[older](#older-markets): {game.title}"
-        names = game.id, game.market, game.scenario, game.score, game.policy
-        rows.append((title, *(name and f"`{name}`" for name in names)))
-    return table(("game", "environment", "`market=`", "`env=`", "score", "default policy"), rows)
+    rows = [
+        (game.title, *(f"`{name}`" for name in (f"wwwserve/{game.id}", game.market, game.scenario, game.score)))
+        for game in GAMES
+        if game.id
+    ]
+    return table(("game", "environment", "`market=`", "`env=`", "score"), rows)
+
+
+def defaults_table() -> str:
+    kinds = conf.read_yaml(conf.FOLDER / "agents" / "ppo.yaml")["by_kind"]
+    keys = [key for key, value in kinds["selfish"].items() if type(value) in (int, float)]
+    rows = [(f"`{key}`", *(f"{values[key]:,}" for values in kinds.values())) for key in keys]
+    return table(("`agents.`", *(kind.replace("_", " ") for kind in kinds)), rows)
 
 
 def policies_table(*, first: bool) -> str:
-    purposes = [(name, purpose, game.title) for game in GAMES for name, purpose in game.policies.items()]
-    purposes += [(name, f"older: {purpose}", game.title) for game in GAMES for name, purpose in game.older_policies.items()]
-    rows = {name: (f"[`{name}`]({name}/card.yaml)", purpose, title) for name, purpose, title in purposes}
-    names = FIRST_POLICIES if first else [name for name in rows if name not in FIRST_POLICIES]
-    return table(("policy", "use it for", "game"), [rows[name] for name in names])
+    rows = [
+        (f"[`{name}`]({'' if first else 'other/'}{name}/card.yaml)", purpose, game.title)
+        for game in GAMES
+        for name, purpose in (game.policies if first else game.older_policies).items()
+    ]
+    return table(("policy", "use it for", "game"), rows)
 
 
 TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
     "commands.md": {program: partial(commands_table, program) for program in ("wwwserve", "live_bridge")},
     "scenario_reference.md": {"keys": scenario_tables, "terms": terms_table},
-    "scenarios.md": {"formats": formats_table},
-    "games.md": {"games": games_table},
+    "formats.md": {"formats": formats_table},
+    "environment.md": {"actions": action_table, "games": games_table},
+    "observations.md": {"entries": observation_table, "fleet": fleet_table},
+    "training.md": {"defaults": defaults_table},
     "../policies_trained/README.md": {"first": partial(policies_table, first=True), "others": partial(policies_table, first=False)},
     "metrics.md": {"metrics": metrics_table},
     "node_reference.md": NODE_TABLES,
@@ -123,7 +133,7 @@ TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
 
 def pages() -> dict[Path, str]:
     """Return the up-to-date text of every page with generated content."""
-    texts = {DOCS / "environment.md": environment_page()}
+    texts = {}
     for page, tables in TABLES.items():
         text = (DOCS / page).read_text("utf-8")
         for name, write in tables.items():

@@ -23,7 +23,7 @@ PLAIN_TYPES = {str: "text", bool: "true or false", int: "integer", float: "numbe
 
 def comments(kind: type) -> dict[str, str]:
     """Return the comment beside each field that has one."""
-    source = inspect.getsource(kind)
+    source = "".join(inspect.getsource(base) for base in reversed(kind.__mro__[:-1]))
     lines = source.splitlines()
     by_name = {}
     for node in ast.walk(ast.parse(source)):
@@ -75,7 +75,7 @@ def sections(kind: type, key: str, base: dict[str, Any]) -> Iterator[str]:
     """Yield the section of a dataclass, and then those of the classes in its fields."""
     heading = f"## `{key}`\n\n{inspect.getdoc(kind)}\n\n" if key else "## Top level\n\n"
     if kind is TraceFormat:
-        yield f"{heading}See [Request traces](scenarios.md#columns-units-and-block-size).\n\n"
+        yield f"{heading}See [Request traces](formats.md#times-and-columns).\n\n"
         return
     if kind is StoredLog:
         yield heading

@@ -16,9 +16,7 @@ from torch import nn
 from torch.distributions import Categorical
 
 import wwwserve
-from wwwserve import market_v4
-from wwwserve.agents.policies.price_head import with_assumed_prices
-from wwwserve.market.action import HEAD_TABLE, LEVELS
+from wwwserve import HEAD_TABLE, LEVELS, market_v4, with_assumed_prices
 
 FOLDER = Path("runs/cleanrl_ppo")
 OBSERVATION_SIZE = 106

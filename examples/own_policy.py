@@ -5,8 +5,7 @@ wwwserve evaluate "policies=[examples.own_policy:Backlog,tuned_autoscaler,always
 
 import numpy as np
 
-from wwwserve.envs.spaces import noop_where_masked
-from wwwserve.market.observation import AT
+from wwwserve import AT, noop_where_masked
 
 
 class Backlog:

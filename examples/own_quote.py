@@ -4,7 +4,7 @@ wwwserve evaluate env=coding-agents "policies=[examples.own_quote:quote,cache_aw
 live_bridge serve --engine fake --policy examples.own_quote:quote
 """
 
-from wwwserve.market.quotes import QuoteFeatures
+from wwwserve import QuoteFeatures
 
 
 def quote(features: QuoteFeatures) -> float:

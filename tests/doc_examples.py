@@ -12,7 +12,7 @@ from wwwserve.agents.policies.registry import FOLDER
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
 STUDIES = sorted(ROOT.glob("benchmarks/**/README.md"))
-GUIDES = [*ROOT.glob("*.md"), ROOT / FOLDER / "README.md"]
+GUIDES = [*ROOT.glob("*.md"), *(ROOT / folder / "README.md" for folder in (FOLDER, "examples", "tests/live_bridge/promises"))]
 PAGES = {path.relative_to(ROOT).as_posix(): path for path in [*GUIDES, *sorted(DOCS.rglob("*.md")), *STUDIES]}
 RUN = {"python": ["python"], "bash": ["bash", "-euo", "pipefail"], "sh": ["bash", "-euo", "pipefail"]}
 FENCE = re.compile(r"^(?:<!--\s*(?P<note>[^>]*?)\s*-->\n)?```[ ]?(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -50,6 +50,7 @@ LONG = [example for example in EXAMPLES if example.note[0] in ("not run", "slow"
 def shortened(example: Example) -> Example:
     """A tutorial's program that trains for one update."""
     text = re.sub(r"^(STEPS, RATE = )[\d_]+", r"\g<1>6_144", example.text, flags=re.MULTILINE)
+    text = text.replace('"effort=0.1"', '"effort=0.0001", "env=tiny", "env.decision_interval_s=10"')
     return example._replace(text=re.sub(r"^(EPISODES = )\d+", r"\g<1>2", text, flags=re.MULTILINE))
 
 

@@ -5,6 +5,7 @@ A comment above a fenced example tells the tests what to do with it: `<!-- not r
 the words of train.py and the targets of make are checked. The examples of a tutorial run one after another in one folder.
 """
 
+import inspect
 import json
 import re
 import shlex
@@ -18,9 +19,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
+import wwwserve
 from docs import generate
 from tests.doc_examples import DOCS, EXAMPLES, FENCE, LONG, PAGES, ROOT, STUDIES, Example, play
-from wwwserve.agents.policies import list_policies
+from wwwserve.agents.evaluation import list_policies
 from wwwserve.agents.policies.registry import FOLDER
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import names
@@ -33,7 +35,7 @@ MODULE = re.compile(r"python -m ([\w.]+)")
 
 
 RUNNABLE = [example for example in EXAMPLES if example.note[0] != "not run"]
-TUTORIALS = sorted({example.page for example in RUNNABLE if example.page.startswith("docs/tutorials/")})
+TUTORIALS = "docs/training.md", "docs/scenarios.md", "examples/README.md"
 
 
 def prose(page: str) -> str:
@@ -68,10 +70,8 @@ def in_brief(text: str) -> str:
     return re.sub(r"(agents\.steps|seeds)=[\d_]+", lambda match: f"{match[1]}=2", text)
 
 
-@pytest.mark.parametrize(
-    "page",
-    [pytest.param(page, marks=pytest.mark.e2e if page.endswith("population.md") else pytest.mark.slow) for page in TUTORIALS],
-)
+@pytest.mark.parametrize("page", TUTORIALS)
+@pytest.mark.slow
 def test_a_tutorial_works_from_top_to_bottom(page: str, tmp_path: Path) -> None:
     prepare(tmp_path)
     for example in (example for example in RUNNABLE if example.page == page):
@@ -81,7 +81,7 @@ def test_a_tutorial_works_from_top_to_bottom(page: str, tmp_path: Path) -> None:
 
 def test_the_tutorials_scenario_takes_recorded_counts(tmp_path):
     for example in RUNNABLE:
-        if example.page == "docs/tutorials/train.md" and " > " in example.text:
+        if example.page == "docs/scenarios.md" and " > " in example.text:
             play(example, tmp_path).check_returncode()
     run = configure(RunConfig, ["preset=finetune", f"env={tmp_path / 'mine.yaml'}"])
     assert (run.env.population, run.env.horizon_s, Path(run.env.recorded.source).name) == (8, 86_400, "counts.csv")
@@ -161,13 +161,22 @@ def test_every_scenario_and_option_is_named() -> None:
     def named(*pages: str) -> set[str]:
         return {name for page in pages for name in re.findall(r"`([\w-]+)[`:]", prose(f"docs/{page}.md"))}
 
-    for group, page, page_of_subfolders in ("env", "scenarios", "scenarios"), ("market", "games", "paper"):
+    for group, page, page_of_subfolders in ("env", "scenarios", "scenarios"), ("market", "environment", "market"):
         assert set(names(group)) - set(legacy_names(group)) <= named(page)
         text = prose(f"docs/{page_of_subfolders}.md")
         assert all(f"`conf/{group}/{folder.name}`" in text for folder in (ROOT / "conf" / group).glob("*/"))
-    assert set(legacy_names("market")) <= named("paper", "games")
-    assert {*names("agents"), *names("tracking")} <= named("training", "policies")
-    assert {*list_policies.LEGACY, *list_policies.PURPOSES} <= named("policies")
+    assert set(legacy_names("market")) <= named("market", "environment")
+    assert set(names("agents")) <= named("training", "policies")
+    assert all(f"`tracking={name}`" in prose("docs/training.md") for name in names("tracking"))
+    assert set(inspect.signature(wwwserve.MarketParallelEnv).parameters) <= named("environment")
+    assert set(list_policies.PURPOSES) <= named("policies")
+
+
+def test_the_reference_lists_every_export_and_the_manual_imports_nothing_else() -> None:
+    listed = set(re.findall(r"^::: wwwserve\.(\w+)", prose("docs/api.md"), re.MULTILINE))
+    assert listed == {*wwwserve.__all__, "MarketTask", "MarketTorchEnv"}
+    programs = [*(example.text for example in EXAMPLES), *(file.read_text("utf-8") for file in ROOT.glob("examples/*.py"))]
+    assert re.findall(r"from wwwserve\..*", "".join(programs)) == []
 
 
 def test_generated_content_is_up_to_date() -> None:

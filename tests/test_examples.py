@@ -28,15 +28,15 @@ def test_the_first_episode_prints_what_the_readme_shows_without_compiling_or_war
 
 @pytest.mark.e2e
 def test_the_tutorial_trains_exports_and_scores_a_best_response(tmp_path: Path) -> None:
-    [tutorial] = [example for example in LONG if example.page.endswith("exploit.md") and "STEPS" in example.text]
+    [tutorial] = [example for example in LONG if example.page.endswith("training.md") and "wwwserve.exploit" in example.text]
     done = play(shortened(tutorial), tmp_path)
-    assert "and the response gains -" in done.stdout and "Warning" not in done.stderr, done.stderr
+    assert "An owner that leaves ppo_waves" in done.stdout and "Warning" not in done.stderr, done.stderr
 
 
 @pytest.mark.e2e
 @pytest.mark.usefixtures("without_figures")
 def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
-    [tutorial] = [example for example in LONG if example.page.endswith("algorithm.md") and "STEPS" in example.text]
+    [tutorial] = [example for example in LONG if example.page.endswith("algorithm.md") and "MarketVecEnv" in example.text]
     done = play(shortened(tutorial), tmp_path)
     assert done.returncode == 0, done.stderr
     check_evaluates_and_serves("my_policy", tmp_path)
