@@ -4,7 +4,6 @@ test_library_exports.py runs it in each library's environment: `python -m tests.
 """
 
 import sys
-import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -14,7 +13,7 @@ import torch
 
 import wwwserve
 from wwwserve import market_v4
-from wwwserve.agents.policies.export_check import real_observations
+from wwwserve.agents.export.check import real_observations
 from wwwserve.agents.policies.policy import OnnxPolicy, PolicyError
 from wwwserve.envs.selection import Selection
 from wwwserve.envs.spaces import flat_masks
@@ -34,9 +33,11 @@ def check_refusal(trained: object, words: str) -> None:
     assert words in message, message
 
 
-def check_export(trained: object, name: str, flat: str | None, selection: Selection, best: Callable[..., np.ndarray]) -> None:
+def check_export(
+    trained: object, name: str, flat: str | None, selection: Selection, best: Callable[..., np.ndarray], *, is_played: bool = True
+) -> None:
     """`best` maps the library's observations and masks to its most probable, or most valuable, actions."""
-    policy = OnnxPolicy(wwwserve.export(trained, name), sample_seed=0 if flat == "q_values" else None)
+    policy = OnnxPolicy(wwwserve.export(trained, name, check_environment=is_played), sample_seed=0 if flat == "q_values" else None)
     assert (policy.card["format"], policy.card["action"].get("flat")) == (2 if flat else 1, flat)
     allowed = MASKS[:, selection.mask_indices]
     allowed = flat_masks(allowed, selection.sizes) if flat else allowed
@@ -106,7 +107,7 @@ def torchrl_refusals() -> None:
     from torchrl.envs import VecNorm
     from torchrl.modules import MLP, MultiAgentMLP, ProbabilisticActor, QValueActor
 
-    from tests.transformed_tasks import HalvedInTraining, Normalised
+    from tests.transformed_tasks import Counted, HalvedInTraining, Normalised
 
     experiment = experiment_of("Ippo", {"heads": ["commit"]}, task_class=Normalised)
     experiment.run()
@@ -115,7 +116,13 @@ def torchrl_refusals() -> None:
     before = statistics._td.clone()
     check_refusal(experiment, "transform observations")
     assert (statistics._td == before).all()
-    check_refusal(experiment_of("Ippo", {"heads": ["commit"]}, task_class=HalvedInTraining), "transform actions")
+    experiment = experiment_of("Ippo", {"heads": ["commit"]}, task_class=HalvedInTraining)
+    check_refusal(experiment, "cannot tell whether HalveActions")
+    experiment.run()
+    check_refusal(experiment, "transform actions")
+    experiment = experiment_of("Iql", {"heads": ["commit", "price"]}, task_class=Counted)
+    experiment.run()
+    wwwserve.export(experiment, "counted")
 
     module = TensorDictModule(MLP(106, 20, num_cells=[8]), ["observation"], ["logits"])
     for policy in (
@@ -154,23 +161,45 @@ def rllib() -> None:
             logits = module.forward_inference({"obs": {"observations": seen, "action_mask": allowed.float()}})["action_dist_inputs"]
             return np.asarray(module.get_inference_action_dist_cls().from_logits(logits).to_deterministic().sample())
 
-        check_export(module, name, flat, selection_in(arguments), best)
+        check_export(module, name, flat, selection_in(arguments), best, is_played=False)
     dqn = module_of(DQNConfig(), flat_two)
 
     def most_valuable(seen: torch.Tensor, allowed: torch.Tensor) -> np.ndarray:
         return np.asarray(dqn.compute_q_values({"obs": seen})["qf_preds"].masked_fill(~allowed, -np.inf).argmax(1))
 
-    check_export(dqn, "dqn", "q_values", selection_in(two), most_valuable)
+    check_export(dqn, "dqn", "q_values", selection_in(two), most_valuable, is_played=False)
+    check_refusal(dqn, "without its algorithm")
     check_refusal(module_of(PPOConfig(), {}, use_lstm=True), "use_lstm=False")
     check_refusal(dqn.as_multi_rl_module(), "get_module")
     gymnasium.register("provider", lambda **_: wwwserve.ProviderEnv("waves", others="random", market="open"))
     config = PPOConfig().environment("provider").env_runners(env_to_module_connector=lambda *_, **__: MeanStdFilter())
     runner = SingleAgentEnvRunner(config=config)
     check_refusal(runner.module, "MeanStdFilter")
+    rllib_wrappers()
+
+
+def rllib_wrappers() -> None:
+    from gymnasium.wrappers import TransformAction, TransformObservation
+    from ray.rllib.algorithms.ppo import PPOConfig
+    from ray.rllib.env.single_agent_env_runner import SingleAgentEnvRunner
+    from ray.tune.registry import register_env
+
+    def runner_of(wrap: Callable[[Any], Any], steps: int) -> Any:
+        register_env("wrapped", lambda _: wrap(wwwserve.ProviderEnv("waves", others="random", market="open", max_cycles=4)))
+        runner = SingleAgentEnvRunner(config=PPOConfig().environment("wrapped").env_runners(num_envs_per_env_runner=8))
+        runner.sample(num_timesteps=8 * steps)
+        return runner
+
+    runner = runner_of(gymnasium.Wrapper, 3)
+    wwwserve.export(runner.module, "unchanged")
+    runner = runner_of(lambda env: TransformObservation(env, np.sqrt, None), 3)
+    check_refusal(runner.module, "transform observations")
+    for steps, cause in (3, "transform actions"), (4, "holds no step"):  # in an episode, and at its end
+        runner = runner_of(lambda env: TransformAction(env, lambda levels: levels // 2, None), steps)
+        check_refusal(runner.module, cause)
 
 
 if __name__ == "__main__":
     torch.set_num_threads(1)
     torch.manual_seed(0)
-    warnings.filterwarnings("error", ".*cannot play a copy")
     {"benchmarl": benchmarl, "rllib": rllib}[sys.argv[1]]()

@@ -10,7 +10,6 @@ from hydra._internal.config_loader_impl import ConfigLoaderImpl
 from hydra.core.config_store import ConfigStore
 from omegaconf import OmegaConf
 
-from wwwserve.agents.policies import registry
 from wwwserve.conf import FOLDER, YAML
 from wwwserve.envs import config_files
 
@@ -55,7 +54,6 @@ def _read_each_config_once():
         patch.setattr(ConfigLoaderImpl, merge.__name__, memoize(merge, files_in))
         # each composition would copy the files of all earlier tests, and never changes the copy
         patch.setattr(ConfigStore, "__deepcopy__", lambda store, _memo: store, raising=False)
-        patch.setattr(registry, "parse_yaml", memoize(registry.parse_yaml, lambda text, _place: text))
         all_profiles = memoize(config_files.profiles, lambda wanted=None: "all" if wanted is None else None)
         patch.setattr(config_files, "profiles", all_profiles)
         yield

@@ -1,6 +1,6 @@
 """Libraries that cannot live beside each other train on the market, each in its own environment; `make adapters` makes those.
 
-The programs are the examples of docs/tutorials/libraries.md, shortened to one update.
+The programs are the examples of docs/algorithm.md, shortened to one update.
 """
 
 import re

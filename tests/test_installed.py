@@ -84,7 +84,7 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
     policies = "policies=[mine/own,ppo_provider]"
     run(tmp_path, programs / "wwwserve", "evaluate", policies, "env=paper-1", "seeds=2", "output=found")  # from a subfolder
     assert json.loads((tmp_path / "found" / "evaluation.json").read_text())
-    assert status_after_a_chat(programs, tmp_path, "mine/own")["handover"]["to"] == "ppo_provider_v4"
+    assert status_after_a_chat(programs, tmp_path, "mine/own")["handover"]["to"] == "ppo_node"
     run(tmp_path, programs / "python", "-c", Q_NETWORK)
     status = status_after_a_chat(programs, tmp_path, "q_network", "--data-dir=second")
     assert status["policy_version"]["name"] == "q_network"

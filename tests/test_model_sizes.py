@@ -11,9 +11,10 @@ import pytest
 from benchmarks.plan.latency import LLAMA_8B
 from benchmarks.plan.models import PUBLISHED_GB, QWEN_27B, QWEN_30B, config, shape_of
 from tests.model_files import LLAMA_70B, write_model
-from wwwserve.conf import ConfigError, checkpoint
-from wwwserve.conf.model_shape import read_shape
-from wwwserve.conf.quantization import Quantization
+from wwwserve.conf import ConfigError
+from wwwserve.hardware import checkpoint
+from wwwserve.hardware.model_shape import read_shape
+from wwwserve.hardware.quantization import Quantization
 
 MIXTRAL = config(32, 4096, 14336, 32, 8, 32000, num_local_experts=8, num_experts_per_tok=2)
 DEEPSEEK = config(61, 7168, 18432, 128, 128, 129280, n_routed_experts=256, n_shared_experts=1, num_experts_per_tok=8)
@@ -124,7 +125,7 @@ def test_headers_that_could_not_be_read_are_asked_for_again(tmp_path, monkeypatc
 
 def test_a_socks_proxy_without_its_package_is_named(tmp_path):
     """The hub's client reads the proxy once per process, and fails before it connects."""
-    program = "import sys; sys.modules['socksio'] = None; from wwwserve.conf.model_shape import read_shape; read_shape('org/m')"
+    program = "import sys; sys.modules['socksio'] = None; from wwwserve.hardware.model_shape import read_shape; read_shape('org/m')"
     with HTTPServer(("127.0.0.1", 0), GatedHub) as server:
         address = f"127.0.0.1:{server.server_port}"
         variables = {"ALL_PROXY": f"socks5://{address}", "HF_ENDPOINT": f"http://{address}", "XDG_CACHE_HOME": str(tmp_path)}

@@ -39,7 +39,10 @@ from wwwserve.conf import FOLDER
 TINY = "env=tiny market=wwwserve eval_seeds=2 curve_seeds=0"
 LEARN = "agents.steps=384 agents.networks=4 agents.rollout=8 agents.minibatch=64"
 NOT_CALLED = {"ConfigError", "PolicyError", "Sale", "Offer", "Policy", "MarketTorchEnv", "MarketTask"}
-"""Errors, records and a protocol; and what needs TorchRL."""
+NOT_CALLED |= {"AT", "HEAD_TABLE", "LEVELS", "QuoteFeatures", "noop_where_masked", "with_assumed_prices"}
+NOT_CALLED |= {"Actor", "Agents", "Learner", "Trained", "TrainingBatch", "TrainingLoop", "learner_of"}
+NOT_CALLED |= {"chosen", "masked_log_probs", "sample_action"}
+"""Errors, records and a protocol; what needs TorchRL; and parts that a policy or `train` calls."""
 
 
 def state() -> dict[str, Any]:
@@ -100,7 +103,7 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     variables |= {name: str(tmp_path / name) for name in ("NETRC", "WANDB_CONFIG_DIR")}
     variables |= dict.fromkeys(("WANDB_X_DISABLE_STATS", "WANDB_X_DISABLE_MACHINE_INFO"), "true")
     monkeypatch.setattr(VersionBase.instance(), "version_base", VersionBase.instance().version_base)
-    wwwserve.configure(wwwserve.RunConfig)  # imports register resolvers
+    wwwserve.configure(wwwserve.RunConfig)  # Hydra registers its resolvers
     threads = torch.get_num_threads()
     wandb.teardown()
     with (
@@ -157,6 +160,10 @@ def test_every_documented_function_leaves_the_process_as_it_was(monkeypatch: pyt
     call("evaluate", partial(make, record=True, autoreset=False), policies, 2, 0)
     call("train", call("configure", wwwserve.RunConfig, f"{TINY} {LEARN} tracking=mine.yaml".split()))
     call("train", call("configure", wwwserve.RunConfig, f"{TINY} agents=random".split()))
+    locked = wwwserve.ConstantPolicy("locked", (4, 1, 4))
+    locked.lock = threading.Lock()  # so its responses are fitted in this process
+    settings = ["env=tiny", "env.decision_interval_s=10", "effort=0.0001", "tracking=none"]
+    assert isinstance(call("exploit", locked, settings), wwwserve.Exploitability)
 
     failures: list[tuple[type[Exception], Callable[[], object]]] = [
         (InterruptedError, lambda: train(f"{LEARN} agents=mappo", watch=prune)),
@@ -168,7 +175,7 @@ def test_every_documented_function_leaves_the_process_as_it_was(monkeypatch: pyt
         with unchanged(), pytest.raises(error):
             fail()
     documented = set(re.findall(r"^::: wwwserve\.(\w+)", (Path(__file__).parents[1] / "docs" / "api.md").read_text(), re.MULTILINE))
-    assert documented - NOT_CALLED == called | {"Episode", "LoadedPolicy", "RunConfig"}
+    assert documented - NOT_CALLED == called | {"Episode", "Exploitability", "LoadedPolicy", "RunConfig"}
 
 
 @pytest.mark.e2e

@@ -30,10 +30,10 @@ import yaml
 
 from live_bridge.cli import main
 from live_bridge.config import load_terms
-from live_bridge.deployment.protections import check_protections
-from live_bridge.deployment.setup import node_settings
 from live_bridge.errors import SettingsError
-from live_bridge.stored_settings import stored_overrides
+from live_bridge.node.deployment.protections import check_protections
+from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.stored_settings import stored_overrides
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import RELEASED, RELEASES, ROOT
 from tests.serve import serve
@@ -366,8 +366,9 @@ def test_the_three_members_of_0_8_0_restart_and_trade_at_the_sellers_price(relea
         [earned] = statement_totals("seller", "earned")
         assert [get(f"{url}/status")["id"][:8] for url in (keeper, member)] == ["01e9f20b", "efa457df"]
         assert [eventually(served_by, url, "a100_qwen3_8b") for url in (keeper, member)] == ["cf5819e1"] * 2
-    price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
-    assert statement_totals("seller", "earned") == pytest.approx([earned + 2 * price])
+        price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
+        paid = pytest.approx([earned + 2 * price])
+        assert eventually(lambda: statement_totals("seller", "earned") == paid)  # the payment follows the answer
 
 
 @data_of("0.9.0")
@@ -720,7 +721,7 @@ def test_resume_auto_continues_a_stamped_run_with_its_own_reader_and_its_range_o
     assert card["observation"]["ranges"]["demand_variation"] == pytest.approx([0.52, 0.79], abs=0.02)
     assert card["config"]["env"]["limits"]["as_trained"] is True
     stamps = json.loads((run / ".releases.json").read_text())
-    assert (len(stamps["releases"]), stamps["releases"][0], stamps["before"]) == (2, "0.14.0", None)
+    assert (len(stamps["releases"]), stamps["releases"][0]) == (2, "0.14.0")
 
 
 @data_of("0.14.0")
@@ -787,13 +788,16 @@ def test_a_finished_sweep_shows_its_stored_score_and_trains_nothing(release, cap
         "agents.steps=600000 quote_search.share=0.03 quote_search.pairs=2 seed=0",
         eval_seeds=12,
     )
-    assert re.search(r"2,?254", capfd.readouterr().out)
+    stored = json.loads(before["evaluation.json"])["policies"]["limited"]
+    assert round(stored["summary"]["welfare"][0]) == 2254
+    assert f"{np.mean(stored['per_seed']['welfare']):,.0f} [" in capfd.readouterr().out
     assert {name: Path("sweep/0_", name).read_bytes() for name in before} == before
 
 
 @data_of("0.15.0")
 @pytest.mark.usefixtures("without_figures")
-def test_a_finished_run_is_evaluated_again_with_its_quote_and_its_owners_gain(release):
+def test_a_finished_run_is_evaluated_again_with_its_quote_and_its_owners_gain(release, monkeypatch):
+    monkeypatch.setattr("wwwserve.agents.training.config.run_settings.FEW_EPISODES", 2)  # for the 16 episodes of that release
     quote = load("sweep/0_/limited").quote
     result = train(configure(RunConfig, resumed(["resume=sweep/0_", "eval_seeds=2", "quote_search.share=0"])), release / "again")
     assert load(result.policy).quote == quote
@@ -928,11 +932,11 @@ def test_the_network_of_0_17_0_restarts_with_its_policies_debts_and_prices(relea
         assert (status["id"][:8], status["trade"]["owed"]) == ("bec2bd6e", -0.394505)
         assert status["policy_version"]["checksum"] == "d205325b06eb"
         assert status["make_or_buy"]["applies"] is False, "the advice of its policy's card"
-        assert "ppo_provider_v4" in get(f"{bob}/status")["policy"]
+        assert "ppo_node" in get(f"{bob}/status")["policy"], "it names none, and so gets today's default"
         assert eventually(served_by, ann, "a100_qwen3_8b") == "a7da8657"
         assert eventually(served_by, bob, "l4_qwen3_8b") == "bec2bd6e"
-    price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
-    assert statement_totals("bob", "earned") == pytest.approx([0.403 + price])
+        price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
+        assert eventually(lambda: statement_totals("bob", "earned") == pytest.approx([0.403 + price]))
 
 
 @data_of("0.17.0")

@@ -36,8 +36,9 @@ ANNOUNCED_BREAKS = {
     "wwwserve.MarketAECEnv(market)",
     "wwwserve.MarketAECEnv(mask)",
     "wwwserve.terms(name)",
+    "wwwserve.BatchedMarket.hold_engines(check)",
 }
-"""What CHANGELOG.md gives an upgrade step for: environment ids, and changed defaults as FUNCTION(PARAMETER)."""
+"""What CHANGELOG.md gives an upgrade step for: environment ids, and changed parameters as FUNCTION(PARAMETER)."""
 LIVE_BRIDGE = sys.executable, "-m", "live_bridge"
 
 
@@ -53,6 +54,7 @@ def folder(tmp_path, monkeypatch):
 
 def assert_parameters(path, function, shown):
     """`shown` has each parameter's place or None, and its default if that is a literal."""
+    shown = {name: about for name, about in shown.items() if f"{path}({name})" not in ANNOUNCED_BREAKS}
     signature = inspect.signature(function)
     parameters = {name: parameter for name, parameter in signature.parameters.items() if name != "self"}
     required = {name: None for name, about in shown.items() if not about["is_optional"]}
@@ -61,7 +63,7 @@ def assert_parameters(path, function, shown):
     for name, about in shown.items():
         if about["place"] is not None:
             assert list(parameters).index(name) == about["place"], f"{path}({name})"
-        if "default" in about and name in parameters and f"{path}({name})" not in ANNOUNCED_BREAKS:
+        if "default" in about and name in parameters:
             assert repr(parameters[name].default) == about["default"], f"{path}({name})"
 
 

@@ -8,7 +8,7 @@ import yaml
 from benchmarks.plan.latency import LLAMA_8B, quantised_errors
 from benchmarks.plan.models import QWEN_27B, QWEN_30B, config
 from live_bridge.config import load_profile
-from live_bridge.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import node_settings
 from tests.model_files import LLAMA_70B
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation, scenario, terms, with_overrides

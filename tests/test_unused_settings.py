@@ -6,7 +6,7 @@ import pytest
 
 from live_bridge.tools.traffic.scenario import simulate
 from wwwserve import MarketVecEnv, MarketVectorEnv, RunConfig, Simulation, configure, market_v4, scenario, terms
-from wwwserve.conf.validation import warn_once
+from wwwserve.errors import warn_once
 
 
 @pytest.fixture

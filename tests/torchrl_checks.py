@@ -25,7 +25,7 @@ SHORT = {"env.decision_interval_s": 480}
 ARGUMENTS: list[dict[str, Any]] = [
     {},
     wwwserve.MARKETS["v0"],
-    wwwserve.MARKETS["v3"],
+    {"market": "elastic", "front_door": True},
     {"actions": "levels", "providers": 3, "decision_interval_s": 10, "mask": "observation"},
     {"heads": ["commit", "price"], "fixed_levels": {"forward": 0}, "entries": ["peers_markup", "markup"]},
     {"heads": ["commit"], "actions": "levels", "reward": {"team_share": 1}},
@@ -164,10 +164,10 @@ class Task(unittest.TestCase):
         assert len({task.name for task in tasks}) == len(tasks)
         assert [pickle.loads(pickle.dumps(task)).name for task in tasks] == [task.name for task in tasks]
 
-    def test_assignments_get_at_most_a_warning_and_can_be_deleted(self):
+    def test_assignments_apply_and_can_be_deleted(self):
         task, env = MarketTask(), MarketTorchEnv()
-        with self.assertWarnsRegex(UserWarning, "render_mode is fixed"):
-            env.render_mode = "ansi"
+        env.render_mode = "ansi"
+        assert "waves" in env.render()
         for target, name in (task, "name"), (task, "heads"), (env, "heads"), (env, "current_seed"):
             setattr(target, name, "own")
             assert getattr(target, name) == "own"

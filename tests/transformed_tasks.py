@@ -10,6 +10,19 @@ class Normalised(MarketTask):
         return [Compose(Compose(VecNorm([("providers", "observation")])))]
 
 
+class Counter(Transform):
+    steps = 0
+
+    def _call(self, data):
+        self.steps += 1
+        return data
+
+
+class Counted(MarketTask):
+    def get_env_transforms(self, env):
+        return [Counter()]
+
+
 class HalveActions(Transform):
     def _inv_call(self, data):
         return data.set(("providers", "action"), data["providers", "action"] // 2)

@@ -22,7 +22,7 @@ def docker(guest):
     guest.run(f"systemctl start docker && {SERVE_WHEELS}")
     guest.run(IMPORT_BASE_IMAGE)
     guest.write(".live_bridge/node.key", "decoy")
-    guest.run(f"{COMPOSE} up --build -d --wait && rm -r .live_bridge && cp -rT policies_trained/ppo_router /srv/mine")
+    guest.run(f"{COMPOSE} up --build -d --wait && rm -r .live_bridge && cp -rT policies_trained/other/ppo_router /srv/mine")
     yield guest
     guest.run(f"docker rm -fv one; {COMPOSE} down -v")
 

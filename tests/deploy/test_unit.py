@@ -81,7 +81,7 @@ def test_a_launched_engine_can_write_its_caches(host):
 
 
 def test_a_policy_in_a_home_folder_gets_an_error_that_names_the_cause(host):
-    host.run("cp -rT policies_trained/ppo_router /home/admin/current && chmod 755 /home/admin")
+    host.run("cp -rT policies_trained/other/ppo_router /home/admin/current && chmod 755 /home/admin")
     restart(host, FAKE, "policy: /home/admin/current")
     host.run("chmod 700 /home/admin")
     assert soon(lambda: has_logged(host, "ProtectHome hides /home"))
