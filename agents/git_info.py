@@ -35,6 +35,6 @@ def _installed_commit(root: Path) -> str | None:
 def _git(root: Path, *words: str) -> str | None:
     try:
         done = subprocess.run(["git", "-C", str(root), *words], capture_output=True, text=True, check=False, timeout=30)
-    except (FileNotFoundError, subprocess.TimeoutExpired):  # no git here: then there is no commit to name
+    except FileNotFoundError, subprocess.TimeoutExpired:  # no git here: then there is no commit to name
         return None
     return done.stdout.strip() if done.returncode == 0 else None

@@ -207,7 +207,7 @@ def in_idle_time(work: Callable[[Any], Any], jobs: Sequence[Hashable], results: 
         yield
 
 
-def _collect(process: "subprocess.Popen[bytes]", finished: IO[bytes], results: dict[Any, Any]) -> None:
+def _collect(process: subprocess.Popen[bytes], finished: IO[bytes], results: dict[Any, Any]) -> None:
     """Map the file, since the dying process shares its position."""
     process.kill()
     threading.Thread(target=process.wait, daemon=True).start()

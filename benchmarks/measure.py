@@ -93,7 +93,7 @@ def resident_bytes(field: str, pid: int | str = "self") -> int:
     """Read what a process holds in memory (VmRSS) or has held at most (VmHWM), in bytes; 0 when it is gone. Linux only."""
     try:
         text = Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     found = re.search(rf"^{field}:\s+(\d+) kB", text, re.MULTILINE)
     return 1024 * int(found[1]) if found else 0

@@ -8,7 +8,7 @@ from typing import Any
 
 
 class _Selector(selectors.DefaultSelector):
-    loop: "VirtualLoop"
+    loop: VirtualLoop
 
     def select(self, timeout: float | None = None) -> list[Any]:
         events = super().select(0) if self.loop.has_sockets or timeout != 0 else []
@@ -41,7 +41,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 class ThreadlessLoop(VirtualLoop):
     """Runs the work of threads at once: virtual time would not wait for them."""
 
-    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> "asyncio.Task[Any]":  # type: ignore[override]
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Task[Any]:  # type: ignore[override]
         async def call() -> Any:
             return func(*args)
 

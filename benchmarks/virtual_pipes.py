@@ -14,7 +14,7 @@ ProtocolFactory = Callable[[], asyncio.Protocol]
 class Pipe(asyncio.Transport):
     """One end of a connection. Buffers have no limit, so a writer never waits."""
 
-    peer: "Pipe"
+    peer: Pipe
 
     def __init__(self, protocol: asyncio.Protocol, extra: dict[str, Any]) -> None:
         super().__init__(extra)

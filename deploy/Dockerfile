@@ -1,7 +1,7 @@
 # Image of a node, without torch or numba: docker build -f deploy/Dockerfile -t wwwserve-node .
 # With --listen 0.0.0.0:9000, a node needs api.keys_file=FILE, or api.keys_file=null to serve everybody.
 # The engine runs in a separate container (deploy/docker-compose.yaml).
-FROM python:3.12-slim
+FROM python:3.14-slim
 
 RUN useradd --uid 1000 --create-home --home-dir /var/lib/wwwserve wwwserve \
     && install --directory --owner wwwserve --group wwwserve --mode 700 /var/lib/wwwserve/node

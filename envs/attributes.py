@@ -1,10 +1,7 @@
 """Attributes of environments that only the constructor sets, or that are computed."""
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
-
-Class = TypeVar("Class", bound=type)
-Value = TypeVar("Value")
+from typing import Any
 
 
 class _Fixed:
@@ -19,7 +16,7 @@ class _Fixed:
             raise AttributeError(self._error)
 
 
-def fixed(*names: str, way_out: str = "make a new environment with this setting") -> Callable[[Class], Class]:
+def fixed[Class: type](*names: str, way_out: str = "make a new environment with this setting") -> Callable[[Class], Class]:
     """Make a class raise AttributeError when one of these attributes changes."""
 
     def decorate(owner: Class) -> Class:
@@ -30,7 +27,7 @@ def fixed(*names: str, way_out: str = "make a new environment with this setting"
     return decorate
 
 
-class Computed(Generic[Value]):
+class Computed[Value]:
     """A property that an assignment replaces, so that a program may keep a value of its own under its name."""
 
     def __init__(self, compute: Callable[[Any], Value]) -> None:

@@ -94,7 +94,7 @@ class MarketTask(TaskClass):  # type: ignore[misc]  # BenchMARL has an environme
                 raise ValueError(f"MarketTask: {key} must be left out, got {value}; set the experiment's {_SET_BY_EXPERIMENT[key]}")
             try:
                 pickle.dumps(value)
-            except (pickle.PicklingError, AttributeError):
+            except pickle.PicklingError, AttributeError:
                 raise ValueError(
                     f"MarketTask: {key} must be picklable, as BenchMARL stores its task, got {value!r}; "
                     "define the function with `def` at the top of a module"

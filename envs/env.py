@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from gymnasium.spaces import Box, Dict, Space
@@ -36,8 +36,7 @@ from wwwserve.limits import FrontDoor
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig, put
 
-Thing = TypeVar("Thing")
-ByAgent = dict[str, Thing]
+type ByAgent[Thing] = dict[str, Thing]
 __all__ = ["MarketAECEnv", "MarketParallelEnv", "env", "parallel_env", "raw_env"]
 CHOICES = {"actions": ("levels", "flat"), "mask": ("observation", "info"), "invalid_action": ("noop", "raise")}
 
@@ -430,7 +429,7 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
             raise RuntimeError("step: no episode is running; call reset() first")
         try:
             chosen = [actions[agent] for agent in agents]
-        except (KeyError, TypeError, IndexError):
+        except KeyError, TypeError, IndexError:
             raise ValueError(self._say_agents(actions)) from None
         if len(actions) != len(chosen):
             raise ValueError(self._say_agents(actions))

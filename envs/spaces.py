@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from gymnasium.spaces import Box, Discrete, MultiDiscrete, Space
@@ -14,7 +14,6 @@ from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 
 HEADS = len(ACTION_NVEC)
-ActionSpace = TypeVar("ActionSpace", bound=Space[Any])
 
 
 def _sizes(heads: int, last: int) -> tuple[int, ...]:
@@ -42,7 +41,9 @@ def states_by_slot(observations: NDArray[np.float32]) -> NDArray[np.float32]:
     return observations.reshape(networks, -1).repeat(providers, axis=0)
 
 
-def with_training_terms(space: ActionSpace, decision_interval_s: float, terms: MarketConfig) -> ActionSpace:
+def with_training_terms[ActionSpace: Space[Any]](
+    space: ActionSpace, decision_interval_s: float, terms: MarketConfig
+) -> ActionSpace:
     """Attach what `export` needs to know. A space passes through wrappers and processes, and is saved with a model."""
     vars(space)["training_terms"] = {
         "decision_interval_s": decision_interval_s,

@@ -26,7 +26,7 @@ from wwwserve.envs.spaces import flat_masks, is_online
 from wwwserve.market.action import split_heads
 
 GROUP = "providers"
-_INSTANCES: "WeakSet[MarketTorchEnv]" = WeakSet()
+_INSTANCES: WeakSet[MarketTorchEnv] = WeakSet()
 
 
 def _diverge_after_fork() -> None:

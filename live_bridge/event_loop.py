@@ -4,9 +4,7 @@ import resource
 import signal
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 def raise_open_file_limit(needed: int = 65_536) -> None:
@@ -16,7 +14,7 @@ def raise_open_file_limit(needed: int = 65_536) -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed) if hard == resource.RLIM_INFINITY else hard, hard))
 
 
-def run_loop(main: Coroutine[Any, Any, T]) -> T:
+def run_loop[T](main: Coroutine[Any, Any, T]) -> T:
     """Run `main`, then restore the signal handlers: those of a closed uvloop stay installed, and ignore Ctrl-C and SIGTERM."""
     import uvloop
 

@@ -14,8 +14,6 @@ from tests.serve import serve
 
 ROOT = Path(__file__).parents[1]
 PINS = ["--constraints", str(ROOT / "constraints" / "dev.txt")]
-NEWEST_PYTHON = os.environ.get("NEWEST_PYTHON", sys.executable)
-"""Runs the installation from git. .ci/run sets it to the newest Python that the package supports."""
 THEIRS = ("conf/config.yaml", "envs/__init__.py", "agents/__init__.py", "market/__init__.py", "train.py")
 PROGRAM = """
 import agents, envs, market, train
@@ -46,8 +44,7 @@ def run(folder: Path, *words: str | Path) -> str:
 def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install the package in a new environment; gives the folder of its programs."""
     uv, folder = [sys.executable, "-m", "uv", "--quiet"], tmp_path_factory.mktemp("environment")
-    python = NEWEST_PYTHON if request.param == "git" else sys.executable
-    run(folder, *uv, "venv", "--python", python, "venv")
+    run(folder, *uv, "venv", "--python", sys.executable, "venv")
     wheels = [f"--find-links={place}" for place in os.environ.get("PIP_FIND_LINKS", "").split()]  # such as torch's CPU build
     install = [*uv, "pip", "install", "--python", "venv", *wheels]
     if request.param == "git":

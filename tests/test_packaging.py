@@ -191,16 +191,26 @@ def test_a_checkout_that_is_not_installed_is_installed_first(monkeypatch: pytest
     assert packages.install_command("orjson") == f"pip install -e {ROOT}"
 
 
-@pytest.mark.parametrize("version", [(3, 10, 4), (3, 15, 0)])
-def test_another_python_is_named_in_one_line(
-    version: tuple[int, ...], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(sys, "version_info", version)
+def test_an_older_python_is_named_in_one_line(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setattr(sys, "version_info", (3, 13, 4))
     with pytest.raises(SystemExit, match="2"), packages.explained("train.py"):
         pass
-    assert capsys.readouterr().err == f"train.py: needs Python 3.11 to 3.14, got 3.{version[1]}\n"
+    assert capsys.readouterr().err == "train.py: needs Python 3.14, got 3.13\n"
 
 
 def test_an_advised_local_git_url_has_the_host_that_older_pips_need(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(packages, "origin", lambda _: {"url": "file:///src/w", "vcs_info": {"vcs": "git", "commit_id": "abc"}})
     assert packages.install_command("orjson") == "pip install 'wwwserve[live] @ git+file://localhost/src/w@abc'"
+
+
+def test_what_a_paced_engine_imports_is_linted_for_an_older_python() -> None:
+    program = """
+import runpy, sys
+runpy.run_path("live_bridge/engine/paced/__main__.py")["expose_packages"]()
+import live_bridge.engine.paced.model, live_bridge.engine.paced.pace, live_bridge.engine.vllm_args
+print(*(module.__file__ for name, module in sys.modules.items() if name.startswith(("live_bridge.", "wwwserve."))), sep="\\n")
+"""
+    files = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True).splitlines()
+    targets = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["ruff"]["per-file-target-version"]
+
+    assert {ROOT / file for file in files} <= {path for pattern in targets for path in ROOT.glob(pattern)}

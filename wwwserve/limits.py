@@ -66,7 +66,7 @@ class OwnerLimits(Safeguards):
     def reserve_headroom(self) -> float:
         return FALLBACK_HEADROOM if self.reserve == FALLBACK and self.headroom == HEADROOM else self.headroom
 
-    def on_node(self, stated: Mapping[str, Any]) -> "OwnerLimits":
+    def on_node(self, stated: Mapping[str, Any]) -> OwnerLimits:
         """Return the limits of a node in this scenario whose owner has `stated` some."""
         return replace(self, **node_defaults({**vars(self), **stated}) | dict(stated))
 

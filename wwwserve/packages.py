@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-PYTHON = ((3, 11), (3, 14))
-"""Oldest and newest version that the dependencies run with."""
+OLDEST_PYTHON = (3, 14)
 
 NAMES = {"PIL": "pillow", "hydra": "hydra-core", "nacl": "pynacl", "opentelemetry": "opentelemetry-sdk", "yaml": "pyyaml"}
 """Packages whose modules have other names."""
@@ -21,14 +20,14 @@ NAMES = {"PIL": "pillow", "hydra": "hydra-core", "nacl": "pynacl", "opentelemetr
 
 @contextmanager
 def explained(program: str) -> Iterator[None]:
-    """End a program with status 2 and one line where Python is another, or a package is missing.
+    """End a program with status 2 and one line where Python is too old, or a package is missing.
 
     After Ctrl-C, and when nobody reads its output any more, it ends without a word, with the status that shells give for that.
     """
     found = tuple(sys.version_info[:2])
-    if not PYTHON[0] <= found <= PYTHON[1]:
-        oldest, newest, got = (".".join(map(str, version)) for version in (*PYTHON, found))
-        sys.stderr.write(f"{program}: needs Python {oldest} to {newest}, got {got}\n")
+    if found < OLDEST_PYTHON:
+        oldest, got = (".".join(map(str, version)) for version in (OLDEST_PYTHON, found))
+        sys.stderr.write(f"{program}: needs Python {oldest}, got {got}\n")
         raise SystemExit(2)
     if (link := Path(__file__).with_name("agents")).is_file():
         way_out = "clone again with `git clone -c core.symlinks=true`, which on Windows needs Developer Mode, or use WSL"

@@ -4,10 +4,6 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import wraps
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 @contextmanager
@@ -19,7 +15,7 @@ def default_style() -> Iterator[None]:
         yield
 
 
-def optional_figure(name: str) -> Callable[[Callable[P, T]], Callable[P, T | None]]:
+def optional_figure[**P, T](name: str) -> Callable[[Callable[P, T]], Callable[P, T | None]]:
     """Run a function that builds and saves a figure in the default style. If it fails, warn and return None."""
 
     def decorate(draw: Callable[P, T]) -> Callable[P, T | None]:

@@ -34,7 +34,7 @@ class ReserveModel:
 
     def __call__(self, inputs: np.ndarray) -> np.ndarray:
         """Map rows of INPUT_NAMES to rows of OUTPUT_NAMES."""
-        return _linear(self.rule, inputs) + (self.correction(inputs) if self.layers else 0.0)
+        return np.asarray(_linear(self.rule, inputs) + (self.correction(inputs) if self.layers else 0.0))
 
     def correction(self, inputs: np.ndarray) -> np.ndarray:
         for layer in self.layers[:-1]:

@@ -34,7 +34,7 @@ class RewardParts(dict[str, Any]):
     def __delitem__(self, name: str) -> None:
         self.pop(name)
 
-    def copy(self) -> "RewardParts":
+    def copy(self) -> RewardParts:
         return RewardParts(self, self._masks)
 
     __copy__ = copy

@@ -10,7 +10,7 @@ _OTHERS = ["utf_16", "cp1252", "cp1251", "cp1253", "cp932", "gb18030", "cp949", 
 _UTF_16_MARKS = codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 _BLOCK_BYTES = 2**20
 # a log may hold a cut character, or a row that another program has added
-codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
+codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[union-attr]
 
 
 def encoding_of(content: bytes) -> str:

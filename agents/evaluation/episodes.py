@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import TYPE_CHECKING, Annotated
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,7 +31,6 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
     from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.envs.batch import BatchedMarket
 
-Chosen = TypeVar("Chosen", bound=Simulation)
 OnActions = Callable[[np.ndarray], None]
 OnBatch = Callable[["BatchedMarket", str, int], OnActions | None]
 """Gets a new batch, the name of its policy and the index of its first episode."""
@@ -80,7 +79,7 @@ class Settings(Simulation):
         )
 
 
-def configure_for_policies(kind: type[Chosen], overrides: Sequence[str], config: str) -> Chosen:
+def configure_for_policies[Chosen: Simulation](kind: type[Chosen], overrides: Sequence[str], config: str) -> Chosen:
     """Read the settings of a command that plays `policies`, in the game of their training unless `overrides` set another."""
     policies = resolve_setting("policies", overrides, config)
     names = [name for name in (policies if isinstance(policies, list) else [policies]) if isinstance(name, str)]

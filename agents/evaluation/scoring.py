@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import cycle
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -57,11 +57,11 @@ class Seat:
         """Return a limit that this seat states, or None."""
         return (self.limits or {}).get(key)
 
-    def with_limits(self, **changes: Any) -> "Seat":
+    def with_limits(self, **changes: Any) -> Seat:
         """Change some limits; None leaves one unstated."""
         return replace(self, limits={**(self.limits or {}), **changes})
 
-    def with_policy(self, policy: PolicyLike, label: str = "") -> "Seat":
+    def with_policy(self, policy: PolicyLike, label: str = "") -> Seat:
         """Give another policy equal limits. One that was trained under limits keeps their weights, so the other gets them too."""
         seat = replace(self, policy=policy, label=label)
         if self.limit("as_trained") and was_trained_under_limits(card_of(load(self.policy).policy)):
@@ -69,7 +69,7 @@ class Seat:
         return seat
 
 
-SeatLike: TypeAlias = Seat | LoadedPolicy | str
+type SeatLike = Seat | LoadedPolicy | str
 """A loaded policy plays itself, and a Seat a copy of its policy."""
 
 
@@ -90,7 +90,7 @@ class Scores:
     recorded: Evaluation | None = None
 
     @classmethod
-    def of(cls, market: BatchedMarket, trajectory: Trajectory) -> "Scores":
+    def of(cls, market: BatchedMarket, trajectory: Trajectory) -> Scores:
         """Score the episodes that a batch has just played. A market with buyers must record."""
         outcomes, engines, counts = trajectory.outcomes, market.engines(), market.counters()
         if market.scenario.buyers:  # rewards count only the providers' own users
@@ -133,11 +133,11 @@ class Scores:
         """Over that of running every GPU."""
         return np.asarray(self.dollars.sum(axis=1) / np.maximum(self.always_on_dollars.sum(axis=1), 1e-12))
 
-    def first(self, providers: int | None) -> "Scores":
+    def first(self, providers: int | None) -> Scores:
         """Keep only the first providers; None keeps all."""
         return replace(self, **{name: table[:, :providers] for name, table in self._tables().items()})
 
-    def pooled(self) -> "Scores":
+    def pooled(self) -> Scores:
         """Treat all episodes as one."""
         return replace(self, **{name: table.reshape(1, -1) for name, table in self._tables().items()})
 

@@ -407,6 +407,7 @@ def _dump(card: Mapping[str, Any]) -> str:
 def _strip(model: onnx.ModelProto) -> None:
     """Remove metadata about the exporting machine and its source files."""
     graph = model.graph
-    for part in (model, graph, *graph.node, *graph.input, *graph.output, *graph.initializer, *graph.value_info):
+    parts: list[Any] = [model, graph, *graph.node, *graph.input, *graph.output, *graph.initializer, *graph.value_info]
+    for part in parts:
         part.ClearField("metadata_props")
         part.ClearField("doc_string")

@@ -202,7 +202,6 @@ class OnnxPolicy(Sampling):
             name = NAMES_BY_VERSION[self.observation_version][entry]
             raise PolicyError(f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {name}")
         rows = np.ascontiguousarray(rows[:, : len(self.card["observation"]["names"])])
-        out: NDArray[np.float32]
         if self.memory:
             out, self.memory.proposed = self._session.run(None, {INPUT: rows, MEMORY_INPUT: self.memory.read(len(rows))})
         else:
@@ -210,7 +209,7 @@ class OnnxPolicy(Sampling):
         if not np.isfinite(out).all():
             bad = out[~np.isfinite(out)][0]
             raise PolicyError(f"{self.folder / POLICY_FILE}: {OUTPUT} must be finite, got {bad}; export it again")
-        return out
+        return np.asarray(out)
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; errors as in `logits`."""

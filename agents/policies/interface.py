@@ -6,7 +6,7 @@ import pickle
 import warnings
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Protocol, Self, TypeVar, cast
+from typing import Any, Protocol, Self, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,7 +18,6 @@ from wwwserve.market.observation import action_names
 HEADS = len(ACTION_NVEC)
 
 Actions = NDArray[np.int64]
-Whole = TypeVar("Whole")
 _SHARED_CLASSES = {
     *("builtins.type", "builtins.function"),
     *("stable_baselines3.BaseAlgorithm", "stable_baselines3.VecEnv", "wwwserve.BatchedMarket"),
@@ -73,7 +72,7 @@ class Sampling:
         self._seed = seed
 
 
-def copy_of(whole: Whole, policies: Iterable[object], *, separate: bool = False) -> Whole:
+def copy_of[Whole](whole: Whole, policies: Iterable[object], *, separate: bool = False) -> Whole:
     """Make a deep copy, in which `policies` keep the trainers and environments that they hold.
 
     The copy also shares a policy that cannot be copied, such as one with a lock or an ONNX runtime. With `separate`, and where

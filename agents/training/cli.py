@@ -120,7 +120,7 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     try:
         # Python 3.14 rejects a help text of Hydra 1.3 that is not a string. Hydra's help is never shown here.
         with (
-            patch.object(argparse.ArgumentParser, "_check_help", create=True),
+            patch.object(argparse.ArgumentParser, "_check_help"),
             patch.object(sys, "argv", argv),
             keeping_resolvers(),
             silent_resource_trackers(),

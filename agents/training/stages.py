@@ -2,7 +2,7 @@
 
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.policies.policy import load, load_trained
@@ -22,8 +22,6 @@ from wwwserve.atomic_io import write_whole
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.algorithms.loop import Checkpoint, LoopOptions
-
-Settings = TypeVar("Settings", Learner, ReserveLearner)
 
 
 @dataclass(frozen=True)
@@ -48,7 +46,7 @@ class Start:
     def steps_of_other_run(self) -> int | None:
         return self.resumed.steps if self.resumed and self.run.resume != AUTO else None
 
-    def with_time_left(self, settings: Settings) -> Settings:
+    def with_time_left[Settings: (Learner, ReserveLearner)](self, settings: Settings) -> Settings:
         """Under resume=auto, all starts of a run share one time limit."""
         if self.run.resume != AUTO or self.resumed is None or settings.time_limit_s is None:
             return settings

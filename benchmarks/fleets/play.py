@@ -40,7 +40,7 @@ class Played:
     running: Array  # (episodes, steps) engines that cost money
     load: Array  # (episodes, steps) over the fleet's goodput; zero without a target
 
-    def where(self, chosen: Array, other: "Played") -> "Played":
+    def where(self, chosen: Array, other: Played) -> Played:
         """Take the chosen episodes from this one, and the rest from another."""
         return Played(*(np.where(chosen, mine.T, getattr(other, name).T).T for name, mine in vars(self).items()))
 

@@ -1,13 +1,11 @@
 """Chooses among candidates on episodes that no table reports."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
-Candidate = TypeVar("Candidate")
 SEARCH_SEED, TEST_SEED = 2_000_000, 4_000_000
 
 
-def best_of(
+def best_of[Candidate](
     candidates: Iterable[Candidate], total: Callable[[Candidate, range], float], rounds: Sequence[tuple[int, int]]
 ) -> Candidate:
     """Search by successive halving.

@@ -111,7 +111,7 @@ def formula_only(name: str, episodes: int) -> Row:
     return {"formula": play(loaded(name), episodes)}
 
 
-def rows(*, is_quick: bool) -> Iterator[tuple[str, "partial[Row]"]]:
+def rows(*, is_quick: bool) -> Iterator[tuple[str, partial[Row]]]:
     episodes, few = (2, 2) if is_quick else (EPISODES, FEW_EPISODES)
     short = ["agents.steps=24_000"] if is_quick else []
     for seed in range(1 if is_quick else SEEDS):

@@ -135,7 +135,7 @@ class Host(NamedTuple):
     def power_on(self) -> None:
         ip(f"link set wan-{self.number} up")
 
-    def cut_off(self, others: Sequence["Host"]) -> None:
+    def cut_off(self, others: Sequence[Host]) -> None:
         """Drop all packets from these hosts, and no others."""
         self.run("nft", "flush chain ip scale cut;", *(f"add rule ip scale cut ip saddr {one.address} drop;" for one in others))
 

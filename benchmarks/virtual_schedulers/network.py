@@ -129,7 +129,7 @@ class Node:
             case _:
                 raise NotImplementedError(f"node {self.index} at {now:g} s: this harness cannot execute {command}")
 
-    def delay_s(self, peer: "Node") -> float:
+    def delay_s(self, peer: Node) -> float:
         return self.network.delay_s[self.index][peer.index]
 
     def record_of(self, request: str) -> Any:
@@ -149,7 +149,7 @@ class Node:
                 del self._ready_s[engine]
                 self.tell(on.EngineStarted(engine))
 
-    def gossip_with(self, peer: "Node") -> None:
+    def gossip_with(self, peer: Node) -> None:
         if peer.has_crashed:
             self.tell(on.PeerUnresponsive(str(peer.index)))
             return
@@ -181,7 +181,7 @@ class Node:
             "details": [*details] if record.wants_formula else [*details, on.WANTS_LEARNED_QUOTE],
         }
 
-    def collect_quotes(self, request: str, sellers: list["Node"]) -> on.QuotesReceived:
+    def collect_quotes(self, request: str, sellers: list[Node]) -> on.QuotesReceived:
         network, record = self.network, self.record_of(request)
         asked = on.QuoteRequested(request, **self.describe(request))
         asked.wants_congestion = self.scheduler.autoscaler.limits.checks_prices
@@ -203,7 +203,7 @@ class Node:
         network.at(network.now + wait_s, self.tell, received)
         return received
 
-    def _offer(self, request: str, seller: "Node", price_micro: int) -> None:
+    def _offer(self, request: str, seller: Node, price_micro: int) -> None:
         network, record = self.network, self.record_of(request)
         wait_s = seller.delay_s(self)
         offer = on.OfferReceived(request, str(self.index), is_vote=False, max_tokens=record.max_tokens, **self.describe(request))

@@ -114,7 +114,7 @@ def _from_csv(text: str, time_column: str | None, key: str) -> tuple[list[str], 
 def _from_json(text: str) -> tuple[list[str], list[Row], str]:
     try:
         points = [[str(time), str(name), str(value)] for name, series in _json_series(json.loads(text)) for time, value in series]
-    except (LookupError, TypeError, AttributeError, ValueError, RecursionError):
+    except LookupError, TypeError, AttributeError, ValueError, RecursionError:
         points = []
     if not points:
         sources = "Prometheus' query_range, Datadog's query, or CloudWatch's get-metric-data or get-metric-statistics with Sum"

@@ -102,7 +102,7 @@ class TokenCount:
         others = sum(whole_number(row[index]) or 0 for index in self._other_kinds)
         return self._largest(row, self._main_parts), (self._largest(row, self._writes) or by_ttl) + others
 
-    def is_completed_by_total(self, row: list[str], other: "TokenCount") -> bool:
+    def is_completed_by_total(self, row: list[str], other: TokenCount) -> bool:
         """Whether the row's total is both counts and their parts."""
         surplus = self._largest(row, self.totals) - self.stated(row) - other.stated(row)
         return surplus > 0 and surplus - sum(self.split(row)) in {0, sum(other.split(row))}
@@ -111,7 +111,7 @@ class TokenCount:
         """Whether what `missing` finds holds in any log. Answers are often so short that any other number exceeds some."""
         return self._has_clear_parts and (self._is_prompt or self._model(row) in self._mostly_exceeded)
 
-    def missing(self, row: list[str], other: "TokenCount") -> int:
+    def missing(self, row: list[str], other: TokenCount) -> int:
         """Return the tokens that the count lacks. A row's numbers decide if they can, and otherwise the names of its columns."""
         main, written = self.split(row)
         stated = whole_number(row[self.column])

@@ -31,7 +31,7 @@ class ClientWriter(DirectWriter):
         self._now = now
         self._user = user or job
 
-    def for_duplicate(self, duplicate: InFlightRequest) -> "ClientWriter":
+    def for_duplicate(self, duplicate: InFlightRequest) -> ClientWriter:
         """Allow a second execution to answer, too."""
         return ClientWriter(self.response, duplicate, self._me, self._now, self._job)
 

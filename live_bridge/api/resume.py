@@ -62,7 +62,7 @@ class ResumableWriter:
             text = delta.get("text") or delta.get("content") or ""
             self._text += text.encode()
             self._characters += len(text)
-        except (orjson.JSONDecodeError, KeyError, TypeError, ValueError, AttributeError):  # [DONE] is no JSON, either
+        except orjson.JSONDecodeError, KeyError, TypeError, ValueError, AttributeError:  # [DONE] is no JSON, either
             return False
         has_more = any(value for name, value in delta.items() if name not in {"index", "text", "content", "role"})
         return not has_more and not choice.get("finish_reason") and self._characters < MOST_TEXT

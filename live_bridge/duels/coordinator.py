@@ -89,7 +89,7 @@ class DuelCoordinator:
             return "failed"
         return await self._delegation_client.execute(copy, sink, assignment.id)
 
-    def _ended(self, copy: InFlightRequest, run: "asyncio.Task[str]") -> None:
+    def _ended(self, copy: InFlightRequest, run: asyncio.Task[str]) -> None:
         """Handle the end of a duplicate, which may have been cancelled before it started."""
         runner = self._runner
         done = not run.cancelled() and run.exception() is None and run.result() == SUCCESS

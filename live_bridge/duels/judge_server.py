@@ -126,7 +126,7 @@ class JudgeServer:
         try:
             status, raw = await self._engine_client.post("/v1/chat/completions", orjson.dumps(body))
             content = orjson.loads(raw)["choices"][0]["message"]["content"]
-        except (HttpError, orjson.JSONDecodeError, KeyError, IndexError, TypeError):
+        except HttpError, orjson.JSONDecodeError, KeyError, IndexError, TypeError:
             return None
         return content if status == 200 and isinstance(content, str) else None
 

@@ -13,7 +13,7 @@ from wwwserve.hardware.roofline import GPUS
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import MAX_BATCH
 
-ADAPTERS: dict[str, "Adapter"] = {}
+ADAPTERS: dict[str, Adapter] = {}
 """By the value of `engine.kind`."""
 CACHE, SGLANG_TOKENS = "vllm:cache_config_info", "sglang:max_total_num_tokens"
 """The metrics that tell the size of the KV cache."""
@@ -201,7 +201,7 @@ class LlamaCpp(Adapter):
         try:
             slots = orjson.loads(text)
             running, sizes = sum(bool(slot["is_processing"]) for slot in slots), [int(slot["n_ctx"]) for slot in slots]
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise BadMetricError(f"{url}: must list slots with is_processing and n_ctx; is this a llama-server?") from None
         is_shared = len(slots) == 4  # as without --parallel: each slot then reports the whole cache, and no page says so
         blocks = (max(sizes) if is_shared else sum(sizes)) // BLOCK_TOKENS or None

@@ -56,7 +56,7 @@ class DescriptionFile:
 
 def describe_settings(settings: NodeSettings) -> dict[str, Any]:
     """Return the settings that differ from the defaults, with absolute paths and without secrets. They list no engines."""
-    values = asdict(settings) | {"join": settings.join_urls, "engines": []}
+    values: dict[str, Any] = asdict(settings) | {"join": settings.join_urls, "engines": []}
     values["engine"] = {key: values["engine"][key] for key in OF_ALL_ENGINES if key != "replicas"}
     usual = defaults()
     for key, value in UNSTATED.items():

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from live_bridge.clock import Clock
 from live_bridge.config import EngineSettings, NodeSettings, load_profile
@@ -15,7 +15,6 @@ from live_bridge.engine.state_file import StateFile
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 
-Engine = TypeVar("Engine", bound=EngineController)
 Evidence = Callable[[EngineSettings], object]
 """Returns what two descriptions of one engine have in common; [] if they lack it."""
 
@@ -26,7 +25,9 @@ class EntryOwner(Protocol):
     pool: EnginePool
     state_file: StateFile
 
-    def add(self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack) -> Engine: ...
+    def add[Engine: EngineController](
+        self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack
+    ) -> Engine: ...
 
     def run_added(self, engines: Sequence[EngineController], like: Sequence[EngineController]) -> None: ...
 

@@ -91,7 +91,7 @@ def _usual_s(profile: EngineProfile) -> float:
     return float(prefill_s(profile, 0, 500) + 500 * decode_s(profile, 1, 750))
 
 
-def median_speed(learners: Iterable["ProfileLearner"]) -> EngineProfile | None:
+def median_speed(learners: Iterable[ProfileLearner]) -> EngineProfile | None:
     learned = sorted(filter(None, (one.learned_profile for one in learners)), key=_usual_s)
     return learned[(len(learned) - 1) // 2] if learned else None
 
@@ -105,7 +105,7 @@ class ProfileLearner:
         runner: SchedulerRunner,
         engines: list[EngineMonitor],
         terms: Callable[[], tuple[float, float]],
-        replicas: Callable[[], Iterable["ProfileLearner"]] = tuple,
+        replicas: Callable[[], Iterable[ProfileLearner]] = tuple,
     ) -> None:
         """`terms` returns the engine's present cost per hour, and its measured start time or 0.
 

@@ -81,7 +81,7 @@ def samples(text: str, names: frozenset[str], url: str) -> Iterator[Sample]:
         if line.startswith(tuple(names)):  # parsing the whole page would take ten times as long
             try:
                 found = [sample for family in text_string_to_metric_families(line) for sample in family.samples]
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 raise BadMetricError(f"{url}: must be a sample in Prometheus' text format, got {line[:200]!r}") from None
             yield from (sample for sample in found if sample.name in names)
 

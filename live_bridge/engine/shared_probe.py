@@ -4,25 +4,23 @@ import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 PROBE_GAP_S = 0.1
 """Minimum wall-clock seconds between the beginnings of two probes that failures cause."""
-_Result = TypeVar("_Result")
 
 
-class SharedProbe(Generic[_Result]):
+class SharedProbe[Result]:
     """Runs one probe at a time. If the caller that runs it is cancelled, the next one takes over."""
 
-    _result: _Result
+    _result: Result
 
-    def __init__(self, probe: Callable[[], Awaitable[_Result]]) -> None:
+    def __init__(self, probe: Callable[[], Awaitable[Result]]) -> None:
         self._probe = probe
         self._lock = asyncio.Lock()
         self._begun = self._finished = 0  # serial numbers
         self._begun_s = -math.inf
 
-    async def __call__(self) -> _Result:
+    async def __call__(self) -> Result:
         """Return the result of a probe that begins after this call: an earlier one may have missed a crash."""
         needed = self._begun + 1
         async with self._lock:

@@ -53,7 +53,7 @@ class Measured(NamedTuple):
     is_cache_assumed: bool = False  # `cached_tokens` are those of the turn before, which the engine may have dropped
     is_rough: bool = False  # its steps are estimated, so it teaches only where no exact answer does
 
-    def split(self, choices: int, samples: int) -> list["Measured"]:
+    def split(self, choices: int, samples: int) -> list[Measured]:
         """Return one for each sequence that the engine runs; the `samples` of a prompt share its prefill.
 
         Only the last prompt has the time of the whole request, so the others count as load.

@@ -25,7 +25,7 @@ class StateFile:
         self._path = data_dir / STATE_FILE
         try:
             entries = orjson.loads(self._path.read_bytes()) if self._path.exists() else {}
-        except (OSError, orjson.JSONDecodeError):
+        except OSError, orjson.JSONDecodeError:
             entries = None
         if not isinstance(entries, dict) or not all(isinstance(entry, dict) for entry in entries.values()):
             LOG.warning("%s: is damaged, so no engine counts as paused; run `live_bridge pause` again if one was", self._path)

@@ -414,7 +414,7 @@ def _usage_alone(event: bytes) -> dict[str, Any]:
     _, key, rest = event.rpartition(b'"usage":')
     try:
         return {"usage": json.JSONDecoder().raw_decode(rest[:ERROR_BYTES].decode(errors="replace").lstrip())[0]} if key else {}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
 
 

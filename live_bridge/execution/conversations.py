@@ -86,7 +86,7 @@ def _chat_prefixes(body: bytes) -> list[tuple[int, int]]:
             key, size = hash((key, text)), size + len(text)
             if message.get("role") not in ("system", "developer"):
                 prefixes.append((key, size))
-    except (orjson.JSONDecodeError, orjson.JSONEncodeError):
+    except orjson.JSONDecodeError, orjson.JSONEncodeError:
         return []
     return prefixes
 

@@ -63,7 +63,7 @@ class Delivery:
     signature: str
 
     @staticmethod
-    def sign(identity: Identity, ledger: str, hold_id: str, tokens: int, digest: bytes) -> "Delivery":
+    def sign(identity: Identity, ledger: str, hold_id: str, tokens: int, digest: bytes) -> Delivery:
         """Sign the receipt, as the executor."""
         signature = identity.sign(RECEIPT_DOMAIN, canonical_bytes(ledger, hold_id, tokens, digest))
         return Delivery(identity.public.hex(), tokens, digest.hex(), signature.hex())

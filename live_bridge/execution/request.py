@@ -193,7 +193,7 @@ def read_object(body: bytes) -> dict[str, Any]:
             found = orjson.loads(body) if len(body) <= _FAST_BYTES else _read_long(body)
         except orjson.JSONDecodeError:
             found = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return found if isinstance(found, dict) else {}
 
@@ -219,7 +219,7 @@ def whole_number(value: Any) -> int | None:
     """Read a number as engines do: "256" and 256.0 are 256. None for what is none."""
     try:
         number = float(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return None
     return int(number) if number.is_integer() else None
 
@@ -252,7 +252,7 @@ def with_fields(body: bytes, *fields: bytes) -> bytes:
         return b"".join((memoryview(body)[: body.rindex(b"}")], b",", added, b"}"))
     try:
         return write_object(json.loads(body) | values)  # orjson loses NaN and long integers
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return body
 
 

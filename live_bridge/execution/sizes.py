@@ -162,7 +162,7 @@ class SizeEstimator:
         ]
 
     @classmethod
-    def from_json(cls, saved: Any) -> "SizeEstimator":
+    def from_json(cls, saved: Any) -> SizeEstimator:
         """Raise ValueError, TypeError or AttributeError for what `to_json` has not written."""
         estimator = cls()
         for level, classes in zip(range(3), saved, strict=True):

@@ -1,7 +1,7 @@
 """What the parts of a node tell a tracer. This one does nothing; observability/tracing.py has the one that writes spans."""
 
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from live_bridge.execution.attempt import Attempt
 from live_bridge.execution.job import InFlightRequest
@@ -9,15 +9,14 @@ from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import RequestRecord
 from live_bridge.execution.writers import ResponseWriter
 
-Target = TypeVar("Target")
-Run = Callable[[InFlightRequest, ResponseWriter, Target], Coroutine[Any, Any, Attempt]]
+type Run[Target] = Callable[[InFlightRequest, ResponseWriter, Target], Coroutine[Any, Any, Attempt]]
 
 
 class Tracer:
     def begin(self, job: InFlightRequest) -> None:
         """A client's request is admitted."""
 
-    def attempt(
+    def attempt[Target](
         self, run: Run[Target], job: InFlightRequest, sink: ResponseWriter, target: Target, *, at_peer: bool
     ) -> Coroutine[Any, Any, Attempt]:
         """Make one attempt by `run`, whose last argument is `target`."""

@@ -58,7 +58,7 @@ class ClientResponse:
 
     __slots__ = ("_line", "buffered", "done", "error", "headers", "method", "pieces", "shortcut", "status", "url", "waiter")
 
-    def __init__(self, line: "ClientConnection", method: str, url: str) -> None:
+    def __init__(self, line: ClientConnection, method: str, url: str) -> None:
         self.status = 0  # until the head has arrived
         self.headers: Headers = []
         self.method, self.url = method, url
@@ -148,7 +148,7 @@ class ClientResponse:
 class ClientConnection(asyncio.Protocol):
     """A connection to a server; carries one request at a time."""
 
-    def __init__(self, client: "HttpClient", route: Route, connect_timeout_s: float = 0.0) -> None:
+    def __init__(self, client: HttpClient, route: Route, connect_timeout_s: float = 0.0) -> None:
         self._client = client
         self._unused_s = connect_timeout_s + UNUSED_S  # in a burst, its caller may get its turn late
         self.route = route

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor, Future
 from functools import lru_cache, partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 STAGGER_S = 0.25
@@ -17,13 +17,11 @@ STAGGER_S = 0.25
 MAX_NAMES = 4096
 """Names whose addresses are remembered."""
 
-T = TypeVar("T")
-
 
 class _ThreadPerCall(Executor):
     """A lookup cannot be cancelled. In a pool, slow ones would take all threads, and delay the program's exit."""
 
-    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+    def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         future: Future[T] = Future()
         future.set_running_or_notify_cancel()
 
@@ -98,7 +96,7 @@ def _resolver() -> _Resolver:
     return _RESOLVERS.setdefault(asyncio.get_running_loop(), _Resolver())
 
 
-def remember(by_name: dict[str, T], name: str, value: T) -> None:
+def remember[T](by_name: dict[str, T], name: str, value: T) -> None:
     """Store a value, and drop the oldest beyond MAX_NAMES."""
     by_name[name] = value
     if len(by_name) > MAX_NAMES:
@@ -167,7 +165,7 @@ class AddressGuard:
             self._lost_s = time.monotonic()
 
 
-async def connect_first(
+async def connect_first[T](
     addresses: Sequence[str], connect: Callable[[str], Awaitable[T]], close: Callable[[T], None], stagger_s: float = STAGGER_S
 ) -> tuple[str, T]:
     """Return the first address that `connect` reaches, and its connection. The next is tried after a failure, or `stagger_s`.

@@ -60,7 +60,7 @@ class Response:
     )  # fmt: skip
 
     def __init__(
-        self, connection: "Connection", method: str, asked: Headers | None = None, *, keep_alive: bool, http_1_0: bool
+        self, connection: Connection, method: str, asked: Headers | None = None, *, keep_alive: bool, http_1_0: bool
     ) -> None:
         """Prepare the response to a request with the headers `asked`."""
         self.connection = connection
@@ -179,13 +179,13 @@ class Phase(Enum):
     CLOSING = "the client, to read the last response and disconnect"
 
 
-IDLE, HEAD, BODY, HANDLER, CLOSING = Phase  # in Python 3.11 `Phase.IDLE` is slow
+IDLE, HEAD, BODY, HANDLER, CLOSING = Phase
 
 
 class Connection(asyncio.Protocol):
     """A client's connection; handles requests one at a time. A client that half-closes counts as disconnected, as in nginx."""
 
-    def __init__(self, server: "HttpServer") -> None:
+    def __init__(self, server: HttpServer) -> None:
         self.server = server
         self.deadline_s = NEVER
         self.writable = asyncio.Event()  # cleared while the client reads too slowly
@@ -563,14 +563,14 @@ class HttpServer:
         """Time of the event loop."""
         return self._loop.time()
 
-    def start_handler(self, request: Request, response: Response) -> "asyncio.Task[None]":
+    def start_handler(self, request: Request, response: Response) -> asyncio.Task[None]:
         task = self._loop.create_task(self._handler(request, response))
         self._handlers[task] = request, response
         self.body_bytes += len(request.body)
         task.add_done_callback(self._handler_done)
         return task
 
-    def _handler_done(self, task: "asyncio.Task[None]") -> None:
+    def _handler_done(self, task: asyncio.Task[None]) -> None:
         """Send a 500, or abort the stream, when the handler failed or returned without a complete response."""
         request, response = self._handlers.pop(task)
         self.body_bytes -= len(request.body)

@@ -116,7 +116,7 @@ def is_signed(receipt: TransactionReceipt, network: str, ledger: bytes) -> bool:
         return verify(
             ledger, RECEIPT, receipt_payload(LedgerDomain(network, node_id(ledger)), receipt), bytes.fromhex(receipt.signature)
         )
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
 
 

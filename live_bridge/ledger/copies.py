@@ -18,7 +18,7 @@ def copy_path(data_dir: Path, genesis: Genesis) -> Path:
         public = Identity(bytes.fromhex((data_dir / KEY).read_text(encoding="ascii"))).public.hex()
     except FileNotFoundError:
         public = genesis.public
-    except (OSError, ValueError):
+    except OSError, ValueError:
         public = ""
     return data_dir / (FILE if public == genesis.public else SECOND_FILE)
 

@@ -34,7 +34,7 @@ def summary_of(folder: Path) -> Summary | None:
             debts = database.execute(_DEBTS, [genesis.initial_credit_micro + genesis.initial_stake_micro]).fetchone()
             trades = database.execute("SELECT 1 FROM holds LIMIT 1").fetchone()
             return Summary(genesis, accounts, debts is not None, trades is not None)
-    except (sqlite3.Error, ChainError, TypeError):
+    except sqlite3.Error, ChainError, TypeError:
         return None
 
 

@@ -92,7 +92,7 @@ class Connection(psycopg.AsyncConnection[Any]):
         try:
             async with asyncio.timeout(SILENCE_S + self.extra_wait_s):
                 return await waiting.wait_async(gen, self.fileno(), interval, timeout)
-        except (TimeoutError, asyncio.CancelledError):
+        except TimeoutError, asyncio.CancelledError:
             await self.close()
             raise
 
@@ -254,7 +254,7 @@ class FailoverPool:
             return 0, 0
         try:
             cluster, digits = await db.fetchrow(_TIMELINE)
-        except (psycopg.ProgrammingError, psycopg.NotSupportedError, psycopg.errors.ObjectNotInPrerequisiteState):
+        except psycopg.ProgrammingError, psycopg.NotSupportedError, psycopg.errors.ObjectNotInPrerequisiteState:
             return 0, 0  # a managed service may withhold these functions
         timeline = int(digits, 16)
         if timeline > self._latest_timelines.setdefault(cluster, timeline):

@@ -19,7 +19,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain, pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, TypeVar
+from typing import Any
 
 from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt, hash_chained
 from live_bridge.ledger.store import (
@@ -47,7 +47,6 @@ PER_ARCHIVE, LATEST = 2_000, 100_000
 """Transactions per archive file, and how many of the latest ones stay in the database."""
 STRICT = sqlite3.sqlite_version_info >= (3, 37)
 """Whether SQLite checks the types of columns; older versions, as in RHEL 9, neither do so nor open a file that asks for it."""
-T = TypeVar("T")
 TABLES = (
     """CREATE TABLE IF NOT EXISTS accounts (
         account TEXT PRIMARY KEY,
@@ -157,7 +156,7 @@ _READ = {
 }
 
 
-def _chunks(rows: Sequence[T]) -> Iterator[Sequence[T]]:
+def _chunks[T](rows: Sequence[T]) -> Iterator[Sequence[T]]:
     """Split rows into chunks of the lengths in _CHUNKS, the longest first."""
     at = 0
     for length in _CHUNKS:
@@ -277,7 +276,7 @@ class SqliteStore:
             with suppress(OSError):
                 fcntl.flock(self._turn, fcntl.LOCK_UN)
 
-    async def _run(self, thread: ThreadPoolExecutor, work: Callable[..., T], *arguments: Any) -> T:
+    async def _run[T](self, thread: ThreadPoolExecutor, work: Callable[..., T], *arguments: Any) -> T:
         try:
             return await asyncio.get_running_loop().run_in_executor(thread, work, *arguments)
         except sqlite3.Error as error:
@@ -482,7 +481,7 @@ def is_damaged(path: Path) -> bool:
         raise StoreError(
             f"{path}: cannot be used: {error}; check its disk, and close any other program that has it open"
         ) from error
-    except (sqlite3.DatabaseError, UnicodeDecodeError):
+    except sqlite3.DatabaseError, UnicodeDecodeError:
         return True
 
 

@@ -117,7 +117,7 @@ class Vote:
     signature: str
 
     @staticmethod
-    def cast(judge: Identity, ledger: str, duel_id: str, executor_a: str, executor_b: str, verdict: str) -> "Vote":
+    def cast(judge: Identity, ledger: str, duel_id: str, executor_a: str, executor_b: str, verdict: str) -> Vote:
         """Sign a vote; it is valid in this duel of these two answers only, at the ledger with the id `ledger`."""
         signed_bytes = canonical_bytes(ledger, duel_id, executor_a, executor_b, VERDICTS[verdict])
         return Vote(judge.id, verdict, judge.public.hex(), judge.sign(VOTE, signed_bytes).hex())
@@ -397,7 +397,7 @@ def _whole(low: int, high: int = LARGEST) -> tuple[Callable[[Any], bool], str]:
 def _is_day(value: Any) -> bool:
     try:
         return bool(date.fromisoformat(value).isoformat() == value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
 
 

@@ -125,7 +125,7 @@ class Wallet:
             return receipt
         return Escrow(hold_id, payee, amount_micro, request, transaction, self.ledger.signed(receipt))
 
-    def _abandon(self, asked: "asyncio.Future[TransactionReceipt]", hold_id: str) -> None:
+    def _abandon(self, asked: asyncio.Future[TransactionReceipt], hold_id: str) -> None:
         """Abandon a pending escrow: if it is created after all, release it at once."""
 
         async def give_back() -> None:

@@ -44,7 +44,7 @@ class Token:
             founder, keeper, secret = (part.hex() for part in _FIELDS.unpack_from(raw))
             if zlib.crc32(raw[:-4]).to_bytes(4) == raw[-4:]:
                 return cls(founder, keeper, secret, raw[_FIELDS.size : -4].decode())
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             pass
         raise UserError("join: the token is truncated or mistyped; copy the whole line that `live_bridge invite` prints")
 
@@ -58,7 +58,7 @@ class Invites:
         self._path = data_dir / "invites"
         try:
             self._records = _RECORDS.validate_json(self._path.read_bytes()) if self._path.exists() else {}
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise UserError(f"{self._path}: cannot be read; delete it, which cancels all open invites") from None
         self._inherited = set(self._records)
 

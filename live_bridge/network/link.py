@@ -32,7 +32,7 @@ MAX_STREAMS = 1024
 class Stream(asyncio.Transport):
     """After `pause_reading`, its protocol still receives up to a window of bytes."""
 
-    def __init__(self, link: "Link", number: int, protocol: asyncio.Protocol, target: str) -> None:
+    def __init__(self, link: Link, number: int, protocol: asyncio.Protocol, target: str) -> None:
         super().__init__()
         self._link, self.number, self._protocol = link, number, protocol
         self._target = target if number % 2 == link.side else None  # until OPEN is sent

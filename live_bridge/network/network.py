@@ -179,7 +179,7 @@ class Network:
         except TimeoutError:
             self._probe_failed_s = time.monotonic()
             return True
-        except (OSError, ChainError):
+        except OSError, ChainError:
             return True
         return False
 

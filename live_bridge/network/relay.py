@@ -28,7 +28,7 @@ class Quota:
 class Pipe(asyncio.Protocol):
     """Copies between its transport and that of `other`, with back-pressure. They may be connected in any order."""
 
-    def __init__(self, other: "Pipe | None" = None) -> None:
+    def __init__(self, other: Pipe | None = None) -> None:
         self.other: Pipe = other or Pipe(self)
         self.quota: Quota | None = None  # of what this end receives
         self.transport: asyncio.Transport | None = None

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 from live_bridge.config import MET_FILE
 from live_bridge.errors import SettingsError, UnreachableError, UserError
@@ -12,7 +11,6 @@ from live_bridge.observability.faults import NetworkProblems
 from live_bridge.observability.status import NodeStatus
 from live_bridge.peers.clones import CloneError
 
-T = TypeVar("T")
 FIRST_BACKOFF_S = 0.5
 MAX_BACKOFF_S = 5.0
 
@@ -40,7 +38,7 @@ class Retrier:
             return False
         return isinstance(error, SettingsError) or not (self._has_met_peers or any(name in str(error) for name in self._own_files))
 
-    async def run(self, step: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step until it succeeds, and show its latest error until then."""
         backoff_s = FIRST_BACKOFF_S
         while True:

@@ -136,7 +136,7 @@ class Roster(BaseModel, frozen=True):
             raise ValueError("no keeper has permitted vouchers")
         return self
 
-    def supersedes(self, known: "Roster") -> bool:
+    def supersedes(self, known: Roster) -> bool:
         """Return whether this roster replaces a trusted one. After a takeover, no version of the former keeper does.
 
         errors   ValueError, ForkError
@@ -157,5 +157,5 @@ class Roster(BaseModel, frozen=True):
         try:
             roster = cls.model_validate_json((data_dir / FILE).read_bytes())
             return roster.check(roster.founder)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise UserError(f"{data_dir / FILE}: is missing or damaged; copy this file from any other member") from None

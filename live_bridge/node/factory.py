@@ -183,7 +183,7 @@ def next_incarnation(data_dir: Path, unix_s: float = 0.0) -> int:
     path = data_dir / INCARNATION_FILE
     try:
         last = int(path.read_bytes()) if path.exists() else 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         LOG.warning("%s: is damaged, so the clock alone numbers this start", path)
         last = 0
     return max(last + 1, int(unix_s - _EPOCH_S) if unix_s - _EPOCH_S < 2e9 else 0)

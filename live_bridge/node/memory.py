@@ -4,9 +4,7 @@ import asyncio
 import ctypes
 import gc
 from collections.abc import Awaitable
-from typing import TypeVar
 
-T = TypeVar("T")
 INTERVAL_S = 60.0
 
 
@@ -17,7 +15,7 @@ def release_memory() -> None:
         malloc_trim(0)
 
 
-async def releasing_memory(main: Awaitable[T]) -> T:
+async def releasing_memory[T](main: Awaitable[T]) -> T:
     """Await `main`, and release memory every INTERVAL_S meanwhile."""
 
     async def repeat() -> None:

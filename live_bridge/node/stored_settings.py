@@ -37,9 +37,9 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
         stored = dict(flatten(description["settings"]))
         engines = _without_repeated_replicas([UNSTATED_OF_ENGINE | engine["entry"] for engine in description["engines"]])
         stored |= dict(flatten({"engine": engines[0]})) if len(engines) == 1 else {"engines": engines}
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return {}
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+    except OSError, ValueError, LookupError, TypeError, AttributeError:
         raise UserError(f"{path}: is damaged; restart the node, which writes it again, or delete it") from None
     if stored.get("capacity.as_trained"):
         stored = {key: value for key, value in flatten(defaults()) if key.startswith(_OF_CARDS)} | stored

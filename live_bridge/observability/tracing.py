@@ -24,7 +24,7 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import RequestRecord
 from live_bridge.execution.request import EMBEDDINGS, MESSAGES, MOST_TOKENS, RESPONSES
-from live_bridge.execution.tracer import Run, Target, Tracer
+from live_bridge.execution.tracer import Run, Tracer
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.http.types import Headers
 
@@ -138,7 +138,7 @@ class SpanTracer(Tracer):
     def begin(self, job: InFlightRequest) -> None:
         self._spans[job] = _start_span_of(job, SpanKind.SERVER)
 
-    async def attempt(
+    async def attempt[Target](
         self, run: Run[Target], job: InFlightRequest, sink: ResponseWriter, target: Target, *, at_peer: bool
     ) -> Attempt:
         """An own engine that exports traces continues the span. That of a peer's execution links to the peer's trace."""

@@ -211,7 +211,7 @@ def clock_lead_s(reply: ClientResponse) -> float | None:
     """Return by how much this host's clock is ahead of the server's, to a second or two; None when the server does not say."""
     try:
         return time.time() - parsedate_to_datetime((reply.header(b"date") or b"").decode("latin-1")).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

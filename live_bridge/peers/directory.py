@@ -143,7 +143,8 @@ def read(text: str) -> PeerRecord | None:
         return None
     floats: dict[str, Any] = {name: float(fields[name]) for name in NUMBERS}
     tuples = {name: tuple(fields[name]) for name in ("hosts", "demand_tps")}
-    return PeerRecord(**(fields | floats | tuples | {"public": public}))
+    values: dict[str, Any] = fields | floats | tuples | {"public": public}
+    return PeerRecord(**values)
 
 
 def _read_capacity(value: Any) -> Capacity | None:

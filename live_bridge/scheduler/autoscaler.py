@@ -3,6 +3,7 @@
 import math
 import statistics
 from collections.abc import Container, Sequence
+from typing import Any
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import POLICY, STANDBY, OwnEngine
@@ -32,7 +33,8 @@ class Autoscaler:
     """Moves each engine's `power` towards its wanted state, except in a dry run. Times are market seconds."""
 
     def __init__(self, engines: list[OwnEngine]) -> None:
-        self.limits = on.LimitsConfigured(**NO_LIMITS | {"min_running": 1}, is_dry_run=False)
+        limits: dict[str, Any] = NO_LIMITS | {"min_running": 1}
+        self.limits = on.LimitsConfigured(**limits, is_dry_run=False)
         self.recent_misses = 0  # see state.Outcomes
         self.fleets: list[FleetState] = []  # of the engines that share models and follow the policy; none without a target
         self.able: dict[int, Sequence[int]] = {}  # as in FleetState

@@ -92,7 +92,7 @@ class DemandAccount:
         self.unused_tokens *= kept
         self.void_requests *= kept
 
-    def remove(self, charge: "Charge") -> None:
+    def remove(self, charge: Charge) -> None:
         raise NotImplementedError
 
 

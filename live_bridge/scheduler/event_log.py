@@ -217,7 +217,7 @@ def _locked(path: Path) -> int:
             raise
         except OSError:  # a file system without flock may have POSIX locks
             fcntl.lockf(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         os.close(handle)
         raise UserError(
             f"{path}: another node writes here; give each node a separate data_dir, such as data_dir=.live_bridge/b"

@@ -15,7 +15,7 @@ from wwwserve.market.payment import Job
 Answer = Literal["accepted", "declined", "timeout", "busy", "refused"]
 """Busy: the peer takes such work as soon as it has a free place. Refused: to ask it again is of no use."""
 Verdict = Literal["A", "B", "abstain", "absent"]
-MESSAGES: dict[str, type["Message"]] = {}
+MESSAGES: dict[str, type[Message]] = {}
 """Subclasses of `Message` by name."""
 
 

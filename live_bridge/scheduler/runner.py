@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 from live_bridge.clock import Clock
 from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Rejected
@@ -15,8 +15,6 @@ from live_bridge.scheduler.recorder import Recorder
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.view import SchedulerView
 from wwwserve.market.profile import MAX_BATCH
-
-C = TypeVar("C", bound=on.Command)
 
 
 class SchedulerRunner:
@@ -55,7 +53,7 @@ class SchedulerRunner:
         self.register(on.Price, lambda _: None)
         self.register(on.AdmitLater, self._admit_later)
 
-    def register(self, kind: type[C], handler: Callable[[C], None]) -> None:
+    def register[C: on.Command](self, kind: type[C], handler: Callable[[C], None]) -> None:
         """Let `handler` execute the commands of a kind. It must return at once, and spawn what takes time."""
         self._handlers[kind] = handler
 

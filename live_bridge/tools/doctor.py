@@ -194,7 +194,7 @@ class Doctor:
             self._status = status | {key: status[key] for key in ("alive", "policy", "actions", "controller")}
         except ConnectFailed:
             return f"no node answers at {url}: only the settings are checked"
-        except (ChainError, KeyError, TypeError):
+        except ChainError, KeyError, TypeError:
             raise UserError(
                 f"{url}: another program answers, or a node of another version; choose another port in `listen`"
             ) from None
@@ -566,7 +566,7 @@ class Doctor:
                     first_byte_timeout_s=5.0,
                 ) as reply:
                     ahead_s = clock_lead_s(reply)
-            except (AddressError, HttpError):
+            except AddressError, HttpError:
                 continue  # `peers` tells of it
             if ahead_s is None:
                 continue

@@ -96,7 +96,7 @@ class Settler:
         """Submit the settlements that the journal lacks."""
         try:
             await self._find_lost(self._signed_by)
-        except (HttpError, ChainError, StoreError):  # the reader of the balances reports an outage
+        except HttpError, ChainError, StoreError:  # the reader of the balances reports an outage
             return
         now_s = time.monotonic()
         pending = self._books.pending_settlements(self._journal, _PAGE + len(self._retries))

@@ -22,7 +22,7 @@ exec unshare --mount --cgroup --net --pid --fork --mount-proc sh -ec '
         --link-journal=no --console=passive --system-call-filter="@keyring bpf"'
 """
 """In a cgroup and namespaces of its own, so that the host needs no systemd."""
-IMPORT_BASE_IMAGE = "tar -C /srv/base -c . | docker import -c 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' - python:3.12-slim"
+IMPORT_BASE_IMAGE = "tar -C /srv/base -c . | docker import -c 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin' - python:3.14-slim"
 SERVE_WHEELS = "systemd-run -q python3 -m http.server -b 172.17.0.1 -d /srv/wheels 8080"
 
 

@@ -12,17 +12,15 @@ printf '#!/bin/sh\nexit 101\n' | install /dev/stdin guest/usr/sbin/policy-rc.d #
 cp /etc/hosts guest/etc/
 unshare --mount sh -c 'mount -t proc proc guest/proc && DEBIAN_FRONTEND=noninteractive chroot guest \
     apt-get install -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io \
-    systemd systemd-sysv dbus polkitd curl sudo python3-venv docker.io docker-cli docker-buildx docker-compose'
+    systemd systemd-sysv dbus polkitd curl sudo python3 docker.io docker-cli docker-buildx docker-compose'
 echo '127.0.0.1 localhost guest' >guest/etc/hosts
 echo guest >guest/etc/hostname
 : >guest/etc/resolv.conf
 
-# the stand-in for python:3.12-slim; its pip gets wheels from the guest, on Docker's bridge
+# the stand-in for python:3.14-slim; its pip gets wheels from the guest, on Docker's bridge
 rm -rf base/usr/local base/var/cache/apt/archives/*.deb base/var/lib/apt/lists/* base/usr/share/{doc,man,locale}/*
-micromamba create -y -p "$PWD/base/usr/local" --relocate-prefix /usr/local --always-copy -c conda-forge python=3.12 pip
+micromamba create -y -p "$PWD/base/usr/local" --relocate-prefix /usr/local --always-copy -c conda-forge python=3.14 pip
 printf '[global]\nno-index = true\nfind-links = http://172.17.0.1:8080/\ntrusted-host = 172.17.0.1\n' >base/etc/pip.conf
 mv base guest/srv/
-for version in 3.12 3.13; do # of the image, and of the guest
-    python3 -m pip download -d guest/srv/wheels --python-version $version --only-binary :all: -r "$requirements"
-done
+python3 -m pip download -d guest/srv/wheels --python-version 3.14 --only-binary :all: -r "$requirements"
 mv guest template

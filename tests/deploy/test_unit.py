@@ -15,7 +15,8 @@ FAKE = "engine: {kind: fake}"
 
 @pytest.fixture(scope="module")
 def host(guest):
-    guest.run("python3 -m venv .venv && .venv/bin/pip install --no-index -f /srv/wheels ./node")
+    guest.run("/srv/base/usr/local/bin/python3 -m venv .venv")  # Debian's Python is too old
+    guest.run(".venv/bin/pip install --no-index -f /srv/wheels ./node")
     guest.run("useradd --system --home-dir /var/lib/wwwserve wwwserve && useradd --create-home admin")
     guest.run(f"cp deploy/{UNIT}.service /etc/systemd/system/ && cp deploy/wwwserve-engines.rules /etc/polkit-1/rules.d/")
     guest.write("/etc/systemd/system/vllm.service", f"[Service]\nExecStart={ENGINE}\nKillSignal=SIGKILL\n")  # it does not drain

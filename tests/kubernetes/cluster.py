@@ -3,7 +3,6 @@
 `python -m tests.kubernetes.cluster` keeps one running until Ctrl-C. Meanwhile `running_cluster` attaches to it.
 """
 
-import ctypes
 import fcntl
 import json
 import os
@@ -25,11 +24,10 @@ PID_FILE = FOLDER / "init.pid"
 SCRATCH = "/srv/scratch"
 """In the guest; emptied at each boot."""
 IMAGE = "registry.example.com/wwwserve-node"
-CLONE_NEWNET = 0x40000000
 STAND_INS = f"""
 {boot.IMPORT_BASE_IMAGE}
 tar -C /usr -c bin/kubectl | docker import - registry.k8s.io/kubectl:v1.34.3
-printf 'FROM python:3.12-slim\\nENTRYPOINT ["sleep", "infinity"]' | docker build -t pause:stand-in -
+printf 'FROM python:3.14-slim\\nENTRYPOINT ["sleep", "infinity"]' | docker build -t pause:stand-in -
 """
 
 
@@ -55,16 +53,11 @@ class Cluster(Guest):
     def network(self):
         """Move this thread into the guest's network, with the threads and processes that it starts. Names do not resolve."""
         with Path("/proc/thread-self/ns/net").open("rb") as own, Path(f"/proc/{self.init_pid}/ns/net").open("rb") as guests:
-            _set_network(guests)
+            os.setns(guests, os.CLONE_NEWNET)
             try:
                 yield
             finally:
-                _set_network(own)
-
-
-def _set_network(namespace):
-    if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET):  # os.setns needs Python 3.12
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+                os.setns(own, os.CLONE_NEWNET)
 
 
 def host_path(guest_path):

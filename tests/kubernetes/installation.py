@@ -137,7 +137,7 @@ class Installation:
             try:
                 connection.request("GET", "/status", headers={"authorization": f"Bearer {self.key}"})
                 return json.load(connection.getresponse())
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return None
 
     def serving(self):

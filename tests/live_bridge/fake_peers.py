@@ -38,7 +38,7 @@ class Outsider:
         self._works = 0
 
     @classmethod
-    async def of(cls, nodes: RunningNodes, data_dir: Path) -> "Outsider":
+    async def of(cls, nodes: RunningNodes, data_dir: Path) -> Outsider:
         """Come to a network, without an account."""
         data_dir.mkdir()
         names = {(await nodes.get("/status", at))["id"]: url for at, url in enumerate(nodes.urls)}

@@ -5,7 +5,7 @@ A serving node imports this module, so it loads no Hydra; `wwwserve.conf.compose
 
 from wwwserve.conf.files import FOLDER, YAML, load, load_checked, merge, names, read_yaml
 from wwwserve.conf.layers import COMMAND_LINE, Layers, flatten, parse_value, with_value
-from wwwserve.conf.validation import RENAMED, T, concerns, import_named, suggest, validate
+from wwwserve.conf.validation import RENAMED, concerns, import_named, suggest, validate
 from wwwserve.errors import ConfigError
 
 __all__ = [
@@ -15,7 +15,6 @@ __all__ = [
     "YAML",
     "ConfigError",
     "Layers",
-    "T",
     "concerns",
     "flatten",
     "import_named",

@@ -5,14 +5,13 @@ import sys
 import textwrap
 from collections.abc import Container, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from wwwserve.conf import FOLDER, Layers, load, names, parse_value, read_yaml
 from wwwserve.conf.unused import warn_of_unused
 from wwwserve.errors import warn_once
 from wwwserve.games import game_of
 
-T = TypeVar("T")
 FIRST = {
     "env": ("wwwserve", "waves", "fleets"),
     "market": ("open", "quotes"),
@@ -25,7 +24,7 @@ LEGACY = {group: " ".join(path.stem for path in (FOLDER / group).glob("*/[!_]*.y
 """The options in subfolders, which docs/scenarios.md and docs/market.md describe. --help lists only their names, at its end."""
 
 
-def read_settings(kind: type[T], overrides: Sequence[str], config: str, defaults: Mapping[str, Any] | None = None) -> T:
+def read_settings[T](kind: type[T], overrides: Sequence[str], config: str, defaults: Mapping[str, Any] | None = None) -> T:
     """Compose conf/CONFIG.yaml, the files of its groups and overrides, and check the result. Files may not refer to settings.
 
     kind       dataclass of conf/CONFIG.yaml, with a field for each group

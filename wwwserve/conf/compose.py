@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from copy import deepcopy
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import hydra
 import yaml
@@ -31,14 +31,13 @@ from wwwserve.conf.unused import warn_of_unused
 from wwwserve.errors import warn_once
 from wwwserve.games import OPEN, default_game
 
-T = TypeVar("T")
 _LOCK = threading.RLock()
 """Hydra keeps its state, and the caches of its parsers, once for all threads."""
 register_subfolders()
 _TRAINING_GROUPS = "env", "market", "agents", "preset"
 
 
-def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
+def configure[T](kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
     """Compose conf/CONFIG.yaml, the files of its groups and overrides, and check the result.
 
     kind       dataclass of conf/CONFIG.yaml, with a field for each group; its `complete_overrides`, if any, may add overrides
@@ -63,7 +62,7 @@ def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
         raise _unresolved(error, _layers(composed, composed.hydra, config)) from None
 
 
-def configure_as_given(kind: type[T], overrides: Sequence[str], config: str = "config") -> T:
+def configure_as_given[T](kind: type[T], overrides: Sequence[str], config: str = "config") -> T:
     """As `configure`, without `complete_overrides`."""
     composed = _compose_unchecked(overrides, config)
     values = OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"])
@@ -110,7 +109,7 @@ def keeping_resolvers() -> Iterator[None]:
         resolvers.update(own)
 
 
-def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = "config") -> T:
+def checked[T](kind: type[T], values: DictConfig, hydra_config: Any, config: str = "config") -> T:
     """Check what Hydra has composed.
 
     hydra_config   Hydra's own part of it, which knows where the values come from
@@ -144,7 +143,7 @@ def _as_written(overrides: Sequence[str]) -> list[str]:
     return list(map(str, OmegaConf.to_container(overrides) or ())) if OmegaConf.is_config(overrides) else list(overrides)
 
 
-def _checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str) -> T:
+def _checked[T](kind: type[T], values: DictConfig, hydra_config: Any, config: str) -> T:
     overrides = hydra_config.overrides.task
     try:
         resumed = continued_run() or _resumed_folder(values, hydra_config)
@@ -350,7 +349,7 @@ def options_of(overrides: Sequence[str]) -> dict[str, list[str]]:
         raise ConfigError(f"command line: {' '.join(str(error).split()).replace('++', '')}") from None
 
 
-def configure_each(kind: type[T], overrides: Sequence[str]) -> Iterator[T]:
+def configure_each[T](kind: type[T], overrides: Sequence[str]) -> Iterator[T]:
     """Configure the first run of a multirun, then one with each other choice: all combinations would take long.
 
     errors   ConfigError

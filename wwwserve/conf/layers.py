@@ -9,7 +9,7 @@ import yaml
 
 from wwwserve.conf.files import file_that_sets, load, locate, merge, parse_yaml, read_yaml
 from wwwserve.conf.paths import resolve_paths
-from wwwserve.conf.validation import T, concerns, key_in, validate
+from wwwserve.conf.validation import concerns, key_in, validate
 from wwwserve.errors import ConfigError
 
 COMMAND_LINE = "command line"
@@ -57,7 +57,7 @@ class Layers:
         """Record where a value comes from; `source` writes its keys without `prefix`."""
         self._sources.append((key, source, prefix))
 
-    def check(self, kind: type[T]) -> T:
+    def check[T](self, kind: type[T]) -> T:
         """Return the settings as the dataclass `kind`, or raise a ConfigError."""
         return validate(kind, self._values, self.locate)
 
@@ -103,7 +103,7 @@ def with_value(values: Any, key: str, value: Any, *, merges: bool = False) -> An
 
     try:
         return put(values, key.split("."))
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise ConfigError(f"command line: {key} must name a setting; the list in it has no such entry") from None
 
 

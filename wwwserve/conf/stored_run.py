@@ -5,14 +5,13 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import yaml
 
 from wwwserve.conf.files import read_yaml
 from wwwserve.errors import ConfigError
 
-T = TypeVar("T")
 CONFIG_FILE = "config.yaml"
 STATE_FILE = ".state.json"
 INPUTS_FILE = ".inputs.json"
@@ -71,7 +70,7 @@ class StoredRun:
         file = self.folder / ".hydra" / f"{name}.yaml"
         return read_yaml(file) if file.exists() else {}
 
-    def state(self, kind: Callable[..., T]) -> T:
+    def state[T](self, kind: Callable[..., T]) -> T:
         """Return `kind` of what the run records between starts."""
         return self._read_json(STATE_FILE, lambda values: kind(**values), "delete it to continue from the checkpoint alone")
 
@@ -136,7 +135,7 @@ class StoredRun:
         """Whether the last start was before one of UNSTAMPED_RELEASES."""
         return not self.stamps and UNSTAMPED_RELEASES.index(self.release) < UNSTAMPED_RELEASES.index(release)
 
-    def _read_json(self, name: str, convert: Callable[[Any], T], way_out: str) -> T:
+    def _read_json[T](self, name: str, convert: Callable[[Any], T], way_out: str) -> T:
         file = self.folder / name
         try:
             return convert(json.loads(file.read_bytes()) if file.exists() else {})

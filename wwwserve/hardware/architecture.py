@@ -25,7 +25,7 @@ class Architecture:
     def __init__(self, place: str, config: dict[str, Any]) -> None:
         self._place = place
         self._type = config.get("model_type", "")
-        self._config = _DEFAULTS.get(self._type, {}) | config
+        self._config: dict[str, Any] = _DEFAULTS.get(self._type, {}) | config
         self._read_keys: set[str] = set()
         self._unknown_layers: set[str] = set()
         if config.get("is_encoder_decoder"):

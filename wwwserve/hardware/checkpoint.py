@@ -143,7 +143,7 @@ def _hub_tensors(model: str, name: str) -> dict[str, Any]:
 
     try:
         return HfApi().parse_safetensors_file_metadata(model, name, timeout=_TIMEOUT_S).tensors
-    except (OSError, errors.HTTPError, errors.SafetensorsParsingError):  # a firewall may block only the host of large files
+    except OSError, errors.HTTPError, errors.SafetensorsParsingError:  # a firewall may block only the host of large files
         return {}
 
 

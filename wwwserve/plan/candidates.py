@@ -18,7 +18,6 @@ from wwwserve.agents.baselines.schedule import Schedule
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.agents.progress import progress_bar
-from wwwserve.conf import T
 from wwwserve.envs.sim.fleets import goodput_rps
 from wwwserve.plan.fleet import Engine, Fleet
 from wwwserve.plan.history import History, Part, Requests, rates
@@ -50,7 +49,7 @@ class Row:
     engines: list[Engine] = field(default_factory=list)  # that stay, if not all do
     threshold: float | None = None  # of KEDA, in requests per replica
     obstacle: str = ""  # why it cannot be recommended
-    safer: list["Row"] = field(default_factory=list)  # settings of the same policy that run more and more engines; not scored
+    safer: list[Row] = field(default_factory=list)  # settings of the same policy that run more and more engines; not scored
 
     def fleet_of(self, fleet: Fleet) -> Fleet:
         return replace(fleet, engines=self.engines or fleet.engines)
@@ -197,7 +196,7 @@ class Comparison:
         return min(sufficient, key=lambda score: score.cost_per_month)
 
 
-def in_threads(label: str, jobs: Sequence[Callable[[], T]]) -> list[T]:
+def in_threads[T](label: str, jobs: Sequence[Callable[[], T]]) -> list[T]:
     results = []
     pool = ThreadPoolExecutor(_THREADS)
     try:

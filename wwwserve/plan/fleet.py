@@ -128,14 +128,14 @@ class Fleet:
     def is_node(self) -> bool:
         return "data_dir" in self.settings
 
-    def slowed(self, factor: float) -> "Fleet":
+    def slowed(self, factor: float) -> Fleet:
         return replace(self, engines=[replace(engine, profile=slowed(engine.profile, factor)) for engine in self.engines])
 
     def is_releasable(self, engine: Engine) -> bool:
         """If no engine can be stopped yet, the plan is for the case that all can."""
         return engine.can_stop or not any(other.can_stop for other in self.engines)
 
-    def with_hardware(self, described: list[Engine]) -> "Fleet":
+    def with_hardware(self, described: list[Engine]) -> Fleet:
         """Replace the engines in order; they keep their addresses and commands. Further ones join a replica set that is last."""
         last = self.engines[-1:] if self.engines and self.engines[-1].replica_set else []
         engines = [
@@ -147,7 +147,7 @@ class Fleet:
             raise ConfigError(f"--engines: the replicas of {url} must have one profile and price, got several; name one kind")
         return replace(self, engines=engines + described[len(engines) :], notes=[])
 
-    def with_reported_cache(self, kv_tokens: int) -> "Fleet":
+    def with_reported_cache(self, kv_tokens: int) -> Fleet:
         """Replace the estimate of a description that all engines share."""
         hardware, *others = {engine.hardware for engine in self.engines}
         if others or not roofline.is_description(hardware) or roofline.parse(hardware)[2].kv_tokens:
@@ -156,10 +156,10 @@ class Fleet:
         changes: dict[str, Any] = {"kv_blocks": reported.kv_blocks, "source": f"{reported.source}; the engines report their cache"}
         return replace(self, engines=[replace(one, profile=replace(one.profile, **changes)) for one in self.engines])
 
-    def with_settings(self, settings: dict[str, Any]) -> "Fleet":
+    def with_settings(self, settings: dict[str, Any]) -> Fleet:
         return replace(self, settings=merge(self.settings, settings))
 
-    def with_objective(self, **changes: float) -> "Fleet":
+    def with_objective(self, **changes: float) -> Fleet:
         """Change the objectives of the default tier."""
         tier = self.default_tier
         objective = self.objectives.get(tier, Objective(0.0))._replace(**changes)
@@ -168,7 +168,7 @@ class Fleet:
         settings = {key: {TIER_NAMES[tier]: value} for key, value in changes.items()} | {"service_tier": TIER_NAMES[tier]}
         return replace(self, objectives=self.objectives | {tier: objective}).with_settings(settings)
 
-    def with_terms(self, price: float | None, start_s: float | None) -> "Fleet":
+    def with_terms(self, price: float | None, start_s: float | None) -> Fleet:
         """Give all engines a price or a start time."""
         engines = self.engines
         if price is not None:

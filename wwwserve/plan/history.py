@@ -96,7 +96,7 @@ class Part:
             passed_s += end - begin
         return np.concatenate(pieces)
 
-    def overlap_s(self, other: "Part") -> float:
+    def overlap_s(self, other: Part) -> float:
         return sum(max(min(end, last) - max(begin, first), 0.0) for begin, end in self.periods for first, last in other.periods)
 
     def __str__(self) -> str:

@@ -37,7 +37,7 @@ class _Reader:
     """Collects the requests of all runs of a node, one run after the other, and the engines of the last run."""
 
     def __init__(self) -> None:
-        self.columns = {name: array("d" if name.endswith("_s") else "q") for name in (*_COLUMNS, "engines")}
+        self.columns: dict[str, array[Any]] = {name: array("d" if name.endswith("_s") else "q") for name in (*_COLUMNS, "engines")}
         self.engine_sets: dict[tuple[int, ...], int] = {}  # that can run a request, numbered
         self.counts = Counter[str]()
         self.config: Any = None
@@ -62,7 +62,7 @@ class _Reader:
                     if line.startswith(_WANTED, line.find(b",") + 1):
                         self._now_s, event, _ = orjson.loads(line)
                         self._take(event[0], EVENTS[event[0]](*event[1:]))
-                except (ValueError, TypeError, LookupError, AttributeError, OverflowError):
+                except ValueError, TypeError, LookupError, AttributeError, OverflowError:
                     raise ConfigError(f"{path}: line {number} is damaged; remove that line, or move the file away") from None
         advance(path.stat().st_size)
 
@@ -157,7 +157,7 @@ def _described(folder: Path) -> tuple[dict[int, Engine], dict[int, list[str]], d
                 "The node has not measured the start of every engine, so the profile's time holds; --start-s sets another."
             )
         return engines, models, description["settings"], notes
-    except (orjson.JSONDecodeError, LookupError, TypeError):
+    except orjson.JSONDecodeError, LookupError, TypeError:
         raise ConfigError(f"{path}: is damaged; restart the node, which writes it again, or delete it") from None
 
 

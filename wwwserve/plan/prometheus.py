@@ -73,7 +73,7 @@ class _Server:
         except (OSError, http.client.HTTPException) as error:
             reason = getattr(error, "reason", error)
             raise ConfigError(f"{self.url}: does not answer: {reason!s:.100}; check the URL, and that Prometheus runs") from None
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             raise ConfigError(f"{self.url}: does not answer as Prometheus does; name the root of a Prometheus") from None
 
     def series(self, query: str, times: range, label: str = "") -> dict[str, Array]:

@@ -64,7 +64,9 @@ class BehaviourRecorder:
         online = batch.observations[episode, :, AT.online]
         running = online * batch.observations[episode, :, AT.powered] if batch.terms.elastic else online
         trade = batch.trade()
-        self._states.append((online.sum(), running.sum(), trade["sales"][episode].sum(), trade["revenue"][episode].sum()))
+        self._states.append(
+            (float(online.sum()), float(running.sum()), trade["sales"][episode].sum(), trade["revenue"][episode].sum())
+        )
         if len(self._states) < batch.steps_per_episode:
             self._observe()
             return
@@ -80,10 +82,10 @@ class BehaviourRecorder:
         log = log[slice(*np.searchsorted(log["network"], [self._episode, self._episode + 1]))]
 
         def rate(weights: np.ndarray) -> Array:
-            return np.histogram(log["arrival_s"], bins, (0.0, horizon_s), weights=weights * bins / horizon_s)[0]
+            return np.asarray(np.histogram(log["arrival_s"], bins, (0.0, horizon_s), weights=weights * bins / horizon_s)[0])
 
         def growth(totals: Array) -> Array:
-            return np.diff(np.r_[0.0, totals][np.linspace(0, len(totals), bins + 1, dtype=int)])
+            return np.asarray(np.diff(np.r_[0.0, totals][np.linspace(0, len(totals), bins + 1, dtype=int)]))
 
         demand = rate(np.ones(len(log)))
         missed = rate(metrics.due(log["arrival_s"], log["slo_s"], horizon_s) & ~metrics.met_objectives(log))

@@ -30,7 +30,7 @@ class Comparison:
     metric: str = "welfare"  # that is compared
 
     @classmethod
-    def with_baselines(cls, evaluation: Evaluation, subject: str) -> "Comparison":
+    def with_baselines(cls, evaluation: Evaluation, subject: str) -> Comparison:
         metrics = {name: {**one.metrics, "welfare": one.metrics["unshaped_welfare"]} for name, one in evaluation.played.items()}
         plain = replace(evaluation, played={name: replace(one, metrics=metrics[name]) for name, one in evaluation.played.items()})
         other = "other " if evaluation.played[subject].agent_steps is None else ""
@@ -38,7 +38,7 @@ class Comparison:
         return cls(metrics, subject, plain.best_baseline(subject), f"the best {other}{kind}")
 
     @classmethod
-    def as_served(cls, results: Mapping[Seat, Scores], subject: Seat, shipped: Seat) -> "Comparison":
+    def as_served(cls, results: Mapping[Seat, Scores], subject: Seat, shipped: Seat) -> Comparison:
         metrics = {_name(seat): served_metrics(scores) for seat, scores in results.items()}
         return cls(metrics, _name(subject), _name(shipped), "the default provider", is_served=True)
 

@@ -1,18 +1,16 @@
 """Advantages of providers in a market, with less noise: arrays are (decisions, networks, providers)."""
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 from torch import Tensor
 
-Rows = TypeVar("Rows", Tensor, NDArray[np.float32])
 SCALE_FLOOR = 0.3
 """Share of the mean spread that is added to that of each episode, so that the noise of an idle market is not enlarged."""
 
 
-def above_copies(advantages: Rows, copies: int) -> Rows:
+def above_copies[Rows: (Tensor, NDArray[np.float32])](advantages: Rows, copies: int) -> Rows:
     """Take the mean of the other copies from each advantage; copies are neighbours, and met the same users.
 
     Arrivals don't depend on decisions, and are most of the noise in a return; what the copies got from them says nothing of the

@@ -74,7 +74,7 @@ def _seat_leagues(vec_env: VecEnv, settings: SB3Learner, actor: Actor, seed: int
 
 
 def fit(
-    model: Model, callback: "LoopCallback", settings: SB3Learner | ReserveLearner, tracker: Tracker, **options: Unpack[LoopOptions]
+    model: Model, callback: LoopCallback, settings: SB3Learner | ReserveLearner, tracker: Tracker, **options: Unpack[LoopOptions]
 ) -> Trained:
     """Run SB3's own `learn` inside a TrainingLoop."""
     policy = model.policy
@@ -261,7 +261,7 @@ class PresentRollouts(RolloutBuffer):
         present = self.observations[..., AT.online].reshape(by_network.shape) > 0.0
         self.advantages = self._refine(by_network, present, self.copies).reshape(self.advantages.shape)
 
-    def get(self, batch_size: int | None = None) -> Generator[Any, None, None]:
+    def get(self, batch_size: int | None = None) -> Generator[Any]:
         """Yield the minibatches of an epoch: as many as there would be with all rows."""
         if not self.generator_ready:
             rows = next(super().get())
@@ -280,7 +280,7 @@ class PresentMaskedRollouts(PresentRollouts, MaskableRolloutBuffer):
 class _PresentSequences(PresentRollouts, RecurrentRolloutBuffer):
     """The same for an LSTM: a minibatch holds whole rollouts of providers, with the steps of absence masked."""
 
-    def get(self, batch_size: int | None = None) -> Generator[Any, None, None]:
+    def get(self, batch_size: int | None = None) -> Generator[Any]:
         present = self.observations[..., AT.online] > 0.0
         if present.sum(axis=0).max() < 2:
             present[:] = True

@@ -171,7 +171,7 @@ class DrawnBatch:
         markups = unsquash(self.observations[..., PRICE_AT.markup], 2.0)
         return dict(zip(TERMS, self._term_sums.sum(axis=0) / self.rewards.size, strict=True)) | {
             "markup": float((markups * is_selling).sum() / max(is_selling.sum(), 1)),
-            "running_share": float(is_selling.sum() / max(self.observations[..., AT.online].sum(), 1)),
+            "running_share": float(is_selling.sum() / np.maximum(self.observations[..., AT.online].sum(), 1)),
         }
 
     def close(self) -> None:

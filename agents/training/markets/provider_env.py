@@ -19,7 +19,7 @@ from wwwserve.envs.recent_steps import RecentSteps
 from wwwserve.errors import warn_once
 from wwwserve.market.market_config import MarketConfig
 
-_PLAYERS: "WeakValueDictionary[int, ProviderEnv]" = WeakValueDictionary()
+_PLAYERS: WeakValueDictionary[int, ProviderEnv] = WeakValueDictionary()
 """By the id of a user's object, the environment in which it plays an episode."""
 
 
@@ -66,7 +66,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     ) -> None:
         if arguments.get("market") is None:
             arguments["market"] = _trained_terms(others)
-        self.market = MarketParallelEnv(scenario, **(arguments | {"mask": "info"}))
+        with_mask: dict[str, Any] = arguments | {"mask": "info"}
+        self.market = MarketParallelEnv(scenario, **with_mask)
         agents = self.market.possible_agents
         if not 0 <= provider < len(agents):
             raise ValueError(f"wwwserve/provider: provider must be in [0, {len(agents) - 1}], got {provider}")

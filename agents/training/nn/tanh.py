@@ -26,7 +26,7 @@ class Tanh(nn.Tanh):
     """The same as nn.Tanh; exported policies have the plain one."""
 
     def forward(self, inputs: Tensor) -> Tensor:
-        out: Tensor = inputs.tanh() if torch.compiler.is_compiling() else _FastTanh.apply(inputs)  # type: ignore[no-untyped-call]
+        out: Tensor = inputs.tanh() if torch.compiler.is_compiling() else _FastTanh.apply(inputs)
         return out
 
 

@@ -53,7 +53,7 @@ class WatchedTracker:
 class GuardedTracker:
     """Writes metrics to the run's file, and forwards all calls to a tracker whose failures must not end the run."""
 
-    def __init__(self, start: Callable[[], Tracker], metrics: "MetricsFile") -> None:
+    def __init__(self, start: Callable[[], Tracker], metrics: MetricsFile) -> None:
         self._metrics = metrics
         self._has_warned = False
         self._tracker: Tracker = NoTracker()

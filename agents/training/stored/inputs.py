@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
@@ -15,7 +15,6 @@ from wwwserve.conf.stored_lengths import is_newer, log_record
 from wwwserve.conf.stored_run import INPUTS_FILE, READ, StoredRun
 from wwwserve.errors import warn_once
 
-Run = TypeVar("Run", bound=RunConfig)
 _NOT_INPUTS = {"name", "output", "resume", "tracking", "split", "eval_split"}
 
 
@@ -71,7 +70,7 @@ class Inputs:
                     warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
 
 
-def with_stored_lengths(run: Run, folder: Path, search: Path | None = None) -> Run:
+def with_stored_lengths[Run: RunConfig](run: Run, folder: Path, search: Path | None = None) -> Run:
     """Give a run the lengths that the one in `folder` has read from the same, unchanged logs. A `search` holds their digests."""
     stored = StoredRun(folder).settings.get("env", {}).get("workloads", {})
     workloads = dict(run.env.workloads)

@@ -8,7 +8,7 @@ from typing import Any
 
 from wwwserve.agents.training.config.defaults import SHARE, changed_fields, is_among, setting
 from wwwserve.agents.training.config.run_config import RunConfig
-from wwwserve.agents.training.stored.inputs import Run, with_stored_lengths
+from wwwserve.agents.training.stored.inputs import with_stored_lengths
 from wwwserve.agents.training.stored.resume import changed_settings
 from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError, flatten
@@ -67,7 +67,7 @@ def stored_defaults(run: RunConfig, folder: Path) -> dict[str, Any]:
     return {key: value for key, value in unset.items() if not is_among(key, own_keys if key in defaults.filled else record["keys"])}
 
 
-def with_values(run: Run, values: dict[str, Any]) -> Run:
+def with_values[Run: RunConfig](run: Run, values: dict[str, Any]) -> Run:
     """Set plain values by dotted key. They do not count as given, and no other default follows them."""
     if not values or not run.defaults:
         return run
@@ -77,7 +77,7 @@ def with_values(run: Run, values: dict[str, Any]) -> Run:
     return run
 
 
-def as_sweep_began(run: Run, sweep: Path, overrides: Sequence[str]) -> tuple[Run, dict[str, Any]]:
+def as_sweep_began[Run: RunConfig](run: Run, sweep: Path, overrides: Sequence[str]) -> tuple[Run, dict[str, Any]]:
     """Give a new run the lengths and defaults of the first like run in its sweep. Also returns those defaults."""
     for other in StoredRun.all_in(sweep):
         with suppress(ConfigError):  # a damaged run reports that itself

@@ -2,6 +2,7 @@
 
 import tempfile
 from dataclasses import replace
+from typing import Any
 
 import torch
 from benchmarl.algorithms import algorithm_config_registry
@@ -28,7 +29,11 @@ class Report(Callback):  # type: ignore[misc]  # BenchMARL has an environment of
 def train(training: Training, on_update: OnUpdate) -> None:
     torch.set_num_threads(1)
     settings = training.algorithm.settings
-    arguments = wwwserve.MARKETS[training.task.version] | {"heads": training.algorithm.heads, "decision_interval_s": INTERVAL_S}
+    arguments: dict[str, Any] = {
+        **wwwserve.MARKETS[training.task.version],
+        "heads": training.algorithm.heads,
+        "decision_interval_s": INTERVAL_S,
+    }
     task = wwwserve.MarketTask(reward_scale=settings["reward_scale"], reward={"team_share": training.task.team_share}, **arguments)
     providers = wwwserve.MarketTorchEnv(**arguments).batch.providers
     algorithm = replace(algorithm_config_registry[settings["name"]].get_from_yaml(), **settings["algorithm"])

@@ -35,7 +35,7 @@ class FakeSequence:
 
     __slots__ = ("entry_s", "finish_s", "first_token_s", "index", "preemptions", "size", "ticket", "visible")
 
-    def __init__(self, size: Size, entry_s: float, ticket: "Submission") -> None:
+    def __init__(self, size: Size, entry_s: float, ticket: Submission) -> None:
         self.size, self.entry_s, self.ticket = size, entry_s, ticket
         self.index = engine_model.NONE
         self.visible = 0  # tokens reported so far

@@ -2,7 +2,7 @@
 
 import math
 from types import NoneType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import orjson
 from pydantic import TypeAdapter, ValidationError
@@ -18,7 +18,6 @@ MIMICKED_NOT = ("echo", "suffix", "logprobs", "top_logprobs", "prompt_logprobs",
 
 FLAG: TypeAdapter[bool | None] = TypeAdapter(bool | None)
 NUMBER: TypeAdapter[int | None] = TypeAdapter(int | None)
-Value = TypeVar("Value")
 
 
 class BadRequest(ValueError):  # noqa: N818 - not an error of the program
@@ -139,7 +138,7 @@ def tokens_of(text: str) -> int:
     return max(math.ceil(len(text.encode(errors="replace")) / BYTES_PER_TOKEN), 1)
 
 
-def _read(kind: TypeAdapter[Value], asked: dict[str, Any], name: str) -> Value:
+def _read[Value](kind: TypeAdapter[Value], asked: dict[str, Any], name: str) -> Value:
     """Read a field by pydantic, as vLLM does: "256" and 256.0 are numbers, and "true" is a flag."""
     try:
         return kind.validate_python(asked.get(name))

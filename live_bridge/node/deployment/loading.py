@@ -50,7 +50,7 @@ class Deployment:
                 return True
         return self.role == "fleet" and self.policy.quote.kind is not Kind.BY_TIER
 
-    def has_policy_of(self, other: "Deployment") -> bool:
+    def has_policy_of(self, other: Deployment) -> bool:
         return (self.policy_version, self.role) == (other.policy_version, other.role)
 
     def report(self) -> dict[str, Any]:

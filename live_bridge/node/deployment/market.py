@@ -115,7 +115,7 @@ def has_joined_by_url(settings: NodeSettings) -> bool:
     folder = Path(settings.data_dir)
     try:
         peers = (folder / MET_FILE).read_text(encoding="ascii").split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return not {*peers, *(last_settings(folder) or {}).get("join", ())}.isdisjoint(settings.join_urls)
 
@@ -155,7 +155,7 @@ def last_settings(folder: Path) -> dict[str, Any] | None:
     """Return the settings of the last run that differ from the defaults, by section; None if they cannot be read."""
     try:
         return {**json.loads((folder / DESCRIPTION_FILE).read_bytes())["settings"]}
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return None
 
 

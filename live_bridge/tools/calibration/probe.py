@@ -186,7 +186,7 @@ class HttpProbe:
         """Return the name and version of the engine."""
         try:
             return self._adapter.version(json.loads(await self._get(self._adapter.version_path)))
-        except (ProbeError, ValueError):
+        except ProbeError, ValueError:
             return "an engine that does not report its version"
 
     async def _get(self, path: str) -> str:

@@ -146,8 +146,8 @@ def fit(prefills: Sequence[Prefill], decodes: Sequence[Decode]) -> tuple[Coeffic
             best = tried
     if best.hinge > 0.0:
         near = HINGES.index(round(best.hinge))
-        for hinge in np.linspace(HINGES[near - 1], HINGES[min(near + 1, len(HINGES) - 1)], 33).tolist():
-            best = min(best, _with_hinge(table, weight, hinge), key=lambda one: one.left)
+        for finer in np.linspace(HINGES[near - 1], HINGES[min(near + 1, len(HINGES) - 1)], 33).tolist():
+            best = min(best, _with_hinge(table, weight, finer), key=lambda one: one.left)
     return best.cost, best.error
 
 

@@ -336,7 +336,7 @@ def can_sleep(url: str) -> bool:
 
     try:
         return asyncio.run(ask())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 
@@ -403,7 +403,7 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
     for i, spec in enumerate(episode.places):
         node_folder = folder / f"node-{i}"
         network = {"join": [] if i == 0 else [f"http://127.0.0.1:{ports[0]}"], "network": f"{episode.scenario}-{ports[0]}"}
-        values = network | _config_of(i, episode, policy, folder, stage)
+        values: dict[str, Any] = network | _config_of(i, episode, policy, folder, stage)
         if history := spec.history:
             (node_folder / "data").mkdir(mode=0o700, exist_ok=True)
             save_histories(node_folder / "data", {_settings_of(values["engine"]).label: history})

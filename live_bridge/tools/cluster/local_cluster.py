@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import numpy as np
 import orjson
@@ -33,7 +33,6 @@ from wwwserve.market.market_config import MICRO
 LOOK_S = 0.05
 """Time on the wall between two checks for readiness."""
 TAIL_LINES = 15
-T = TypeVar("T")
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
 """Limits numerical libraries to one thread: a node's arrays are small, and more threads would slow down the other nodes."""
 
@@ -323,7 +322,7 @@ class NodeState(NamedTuple):
         """Return the number of decisions by the paper's rules since `before`."""
         return self.actions.get(RULES, 0) - before.get(RULES, 0)
 
-    def plus(self, earlier: "NodeState") -> "NodeState":
+    def plus(self, earlier: NodeState) -> NodeState:
         """Add the counts of the node's earlier process."""
         sums = {name: getattr(self, name) + getattr(earlier, name) for name in ("starts", "dollars", "always_on_dollars")}
         for name in ("counters", "totals", "actions"):
@@ -363,7 +362,7 @@ def _state(content: dict[str, Any]) -> NodeState:
     )
 
 
-async def _ask(client: HttpClient, where: str, read: Callable[[dict[str, Any]], T]) -> T:
+async def _ask[T](client: HttpClient, where: str, read: Callable[[dict[str, Any]], T]) -> T:
     with await client.request("GET", where, first_byte_timeout_s=10.0) as reply:
         body = await reply.body(STATE_BYTES)
         if reply.status != 200:

@@ -26,7 +26,7 @@ def signal_group(group: int, word: int) -> bool:
     """Send a signal to a process group, or none with 0; return False when it has ended."""
     try:
         os.killpg(group, word)
-    except (ProcessLookupError, PermissionError):  # macOS raises the latter for a group of zombies
+    except ProcessLookupError, PermissionError:  # macOS raises the latter for a group of zombies
         return False
     return True
 

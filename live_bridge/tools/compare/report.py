@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ParamSpec
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
     from wwwserve.wandb_mode import RunEnvironment
 
-P = ParamSpec("P")
 VERDICT_COLOURS = {"within": "green", "noise": "yellow", "missed": "bold red", "shown": "dim"}
 SAID = {"within": "within", "noise": "noise?", "missed": "MISSED", "shown": "-"}
 REASONS_MOST, REASON_LONG = 3, 160
@@ -310,7 +309,7 @@ def _differences(axes: "Axes", found: Sequence[Comparison], colours: Mapping[str
     axes.set_ylim(len(names) - 0.5, -0.5)
 
 
-def optional_upload(upload: Callable[P, str]) -> Callable[P, str]:
+def optional_upload[**P](upload: Callable[P, str]) -> Callable[P, str]:
     """Return a failure of W&B as the line to print, so that it does not change a command's exit status."""
 
     @wraps(upload)

@@ -10,7 +10,7 @@ import wwwserve
 from wwwserve import market_v4
 from wwwserve.agents.policies.registry import read_card
 
-supersuit = pytest.importorskip("supersuit", reason="needs `pip install supersuit`, and a C compiler for that")
+supersuit = pytest.importorskip("supersuit", reason="needs `make supersuit`, and a C compiler for that")
 
 STEPS = 6
 ACTION = 125 * 4 + 25 * 2 + 5 * 4 + 2

@@ -80,7 +80,7 @@ async def as_vllm(request: Request, response: Response) -> None:
     response.end()
 
 
-def user_of(url: str) -> "AsyncOpenAI":
+def user_of(url: str) -> AsyncOpenAI:
     from openai import AsyncOpenAI
 
     return AsyncOpenAI(base_url=f"{url}/v1", api_key="sk-secret", max_retries=0, timeout=PATIENCE_S)

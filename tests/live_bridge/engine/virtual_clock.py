@@ -3,14 +3,12 @@
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from benchmarks.virtual_loop import VirtualLoop
 
-T = TypeVar("T")
 
-
-def run(coroutine: Coroutine[Any, Any, T], late_s: float = 0.0, seed: int = 0) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T], late_s: float = 0.0, seed: int = 0) -> T:
     """Run to the end in virtual time."""
     with asyncio.Runner(loop_factory=lambda: VirtualLoop(late_s, seed)) as runner:
         return runner.run(coroutine)

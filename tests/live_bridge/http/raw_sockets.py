@@ -4,12 +4,11 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from live_bridge.http.server import Handler, HttpServer, Response
 from live_bridge.http.types import LIMITS, Limits, Request
 
-Value = TypeVar("Value")
 HOST = "127.0.0.1"
 SOON_S = 60.0
 """A limit for faults: however busy the machine is, nothing here takes that long."""
@@ -38,7 +37,7 @@ async def until(true: Callable[[], bool]) -> float:
     return paused_s
 
 
-async def settled(value: Callable[[], Value]) -> Value:
+async def settled[Value](value: Callable[[], Value]) -> Value:
     """Wait until a value has not changed for 50 ms; returns it."""
     before, now = None, value()
     while before != now:
@@ -165,7 +164,7 @@ async def backend(talk: Callable[[Wire], Awaitable[None]]) -> AsyncIterator[tupl
         tasks.append(asyncio.current_task())
         try:
             await talk(seen[-1])
-        except (asyncio.CancelledError, ConnectionError, asyncio.IncompleteReadError):
+        except asyncio.CancelledError, ConnectionError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.transport.abort()

@@ -22,7 +22,7 @@ def postgres() -> Iterator[str]:
 
 
 @pytest.fixture(params=["memory", "sqlite", "postgres"])
-def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], "object"]:
+def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], object]:
     """Opens one and the same store, each time it is called; a coroutine."""
     if request.param == "postgres":
         dsn = request.getfixturevalue("postgres")

@@ -72,7 +72,7 @@ def counts(body: bytes, domain: LedgerDomain = DOMAIN) -> bool:
     """Whether a ledger would look at these bytes."""
     try:
         check(decode(orjson.loads(body)), domain)
-    except (orjson.JSONDecodeError, TransactionError):
+    except orjson.JSONDecodeError, TransactionError:
         return False
     return True
 
@@ -116,7 +116,7 @@ async def test_a_thousand_changed_transactions_are_refused_and_move_nothing() ->
             body[chance.randrange(len(body))] ^= 1 << chance.randrange(8)
             try:
                 transaction = decode(orjson.loads(bytes(body)))
-            except (orjson.JSONDecodeError, TransactionError):
+            except orjson.JSONDecodeError, TransactionError:
                 continue
             tried += 1
             assert not (await ledger.submit(transaction)).accepted

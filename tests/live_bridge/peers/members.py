@@ -26,7 +26,7 @@ class Member:
 
     network = NETWORK
 
-    def __init__(self, number: int, world: dict[str, "Member"], ledger: str = "ab", settings=None, **changes) -> None:
+    def __init__(self, number: int, world: dict[str, Member], ledger: str = "ab", settings=None, **changes) -> None:
         self.identity = Identity(bytes([number]) * 32)
         self.now_s = 0.0
         self.lines: list[Any] = []

@@ -62,7 +62,7 @@ class Pieces:
     def header(self, name: bytes) -> bytes | None:
         return Encoder(PEER, "test", "h1").deadline(self._until_us, 1000) if name == DEADLINE else None
 
-    def __aiter__(self) -> "Pieces":
+    def __aiter__(self) -> Pieces:
         return self
 
     async def __anext__(self) -> bytes:

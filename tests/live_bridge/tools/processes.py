@@ -34,7 +34,7 @@ def running(pid: int) -> bool:
     """Whether a process is there and not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
     return state != "Z"
 
@@ -46,7 +46,7 @@ def marked(mark: str) -> set[int]:
         try:
             if f"MARK={mark}\0".encode() in (folder / "environ").read_bytes() and running(int(folder.name)):
                 found.add(int(folder.name))
-        except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has ended in the meantime
+        except FileNotFoundError, ProcessLookupError, PermissionError:  # it has ended in the meantime
             continue
     return found - {os.getpid()}
 

@@ -55,7 +55,7 @@ def node(direct: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]
             process.kill()
 
 
-def _until_ready(url: str, process: "subprocess.Popen[bytes]", log: Path) -> None:
+def _until_ready(url: str, process: subprocess.Popen[bytes], log: Path) -> None:
     end_s = time.monotonic() + PATIENCE_S
     while True:
         assert process.poll() is None and time.monotonic() < end_s, log.read_text(encoding="utf-8")[-2000:]
@@ -63,7 +63,7 @@ def _until_ready(url: str, process: "subprocess.Popen[bytes]", log: Path) -> Non
             with urllib.request.urlopen(url, timeout=5) as reply:
                 if reply.status == 200:
                     return
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             time.sleep(0.1)
 
 
