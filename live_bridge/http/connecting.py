@@ -62,8 +62,8 @@ class _Resolver:
         lookup, start_s = self._lookups[host]
         if host in self._known:
             await asyncio.wait([lookup], timeout=max(start_s + patience_s - loop.time(), 0.0))
-        if not lookup.done() and host not in self._known:
-            await asyncio.wait([lookup])
+        if host not in self._known:
+            await asyncio.wait([lookup])  # also if it has ended at once: `_record` must run before the next call
         return self._known.get(host) or lookup.result()
 
     def is_looking_up(self, host: str) -> bool:
