@@ -29,12 +29,13 @@ from wwwserve.envs.recent_steps import RecentSteps
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Rendered, Renderer
 from wwwserve.envs.scenario import RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
+from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.games import FLEET, default_game, game_of
 from wwwserve.limits import FrontDoor
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig, put
+from wwwserve.market.observation import AT
 
 type ByAgent[Thing] = dict[str, Thing]
 __all__ = ["MarketAECEnv", "MarketParallelEnv", "env", "parallel_env", "raw_env"]
@@ -356,22 +357,27 @@ class MarketView(Rendered):
 
     def _parts(self) -> dict[str, dict[str, Any]]:
         """Return the info of each agent; it has the mask if no observation holds that."""
-        rows = zip(self.possible_agents, self.batch.reward_parts[0].tolist(), self._invalid, strict=True)
+        batch = self.batch
+        columns = batch.reward_parts[0], batch.latencies[0], batch.dollars[0], batch.observations[0, :, AT.online]
+        rows = zip(self.possible_agents, *map(np.ndarray.tolist, columns), self._invalid, self._masks(), strict=False)
         infos: dict[str, dict[str, Any]] = {
-            agent: {"attained": attained, "missed": missed, "wealth": wealth, "energy": energy, "invalid_action": invalid}
-            for agent, (attained, missed, wealth, energy), invalid in rows
+            agent: {
+                "attained": attained,
+                "missed": missed,
+                "wealth": wealth,
+                "energy": energy,
+                "invalid_action": invalid,
+                "latency": latency,
+                "dollars": dollars,
+                "action_mask": mask,
+                "online": online > 0.0,
+            }
+            for agent, (attained, missed, wealth, energy), latency, dollars, online, invalid, mask in rows
         }
-        if self.batch.latency_weight:
-            for info, latency in zip(infos.values(), self.batch.latencies[0].tolist(), strict=True):
-                info["latency"] = latency
-        if self.batch.terms.elastic:
-            for info, dollars in zip(infos.values(), self.batch.dollars[0].tolist(), strict=True):
-                info["dollars"] = dollars
-        if not self._dict:
-            for info, mask in zip(infos.values(), self._masks(), strict=False):
-                info["action_mask"] = mask
-        for info, online in zip(infos.values(), is_online(self.batch.observations[0]).tolist(), strict=True):
-            info["online"] = online
+        for key, applies in ("latency", batch.latency_weight), ("dollars", batch.terms.elastic), ("action_mask", not self._dict):
+            if not applies:
+                for info in infos.values():
+                    del info[key]
         return infos
 
     def _levels(self, actions: list[Any]) -> NDArray[np.int64]:
