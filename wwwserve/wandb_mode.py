@@ -64,7 +64,7 @@ _SESSION = _Session()
 class RunEnvironment:
     """Prepares wandb for a run until `restore`. Make it before `resolved`, which reads its variables.
 
-    wandb's folders move into the run's folder, unless the user has set them.
+    wandb's folders move into the run's folder, and its telemetry is off, unless the user has set them.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -72,6 +72,7 @@ class RunEnvironment:
             "WANDB_CACHE_DIR": str(folder / "wandb" / "cache"),
             "WANDB_DATA_DIR": str(folder / "wandb" / "data"),
             "WANDB_DISABLE_WEAVE": "true",  # it takes our package `agents` for another one and advertises
+            "WANDB_ERROR_REPORTING": "false",  # looking for a key would start its telemetry, also for a run that stays offline
         }
         values: dict[str, str | None] = {name: value for name, value in defaults.items() if name not in os.environ}
         if "WANDB_TAGS" in os.environ:
