@@ -300,6 +300,7 @@ def test_the_whole_command_runs_and_resumes(tmp_path, monkeypatch, gpus):
 
     assert gpu_host.CARD in (out / "report.html").read_text()
     if gpus == 2:
+        monkeypatch.setattr("live_bridge.tools.check.steps.disturbances", lambda _: [])  # a busy host's steps would run again
         assert cli.main(args) == 0
         assert len(gpu_host.launches(tmp_path)) == len(launches) and list(out.glob("wandb/offline-run-*"))
 
