@@ -146,8 +146,8 @@ def test_a_node_asks_for_the_same_versions_as_the_whole() -> None:
     whole = ranges(WHOLE, "live", "otel")
     assert {str(one) for one in ranges(NODE, *NODE["optional-dependencies"]).values()} <= {str(one) for one in whole.values()}
     assert [NODE[key] for key in ("version", "requires-python")] == [WHOLE[key] for key in ("version", "requires-python")]
-    (major, oldest), (_, newest) = packages.PYTHON
-    assert WHOLE["requires-python"] == f">={major}.{oldest},<{major}.{newest + 1}"
+    oldest = ".".join(map(str, packages.OLDEST_PYTHON))
+    assert WHOLE["requires-python"] == f">={oldest}" and (ROOT / ".python-version").read_text("utf-8") == f"{oldest}\n"
 
 
 def test_ranges_hold_the_pinned_versions_and_those_beside_vllm() -> None:
