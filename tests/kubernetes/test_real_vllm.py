@@ -43,7 +43,7 @@ def copy_vllm_into_guest(build, model):
     folder = host_path(FOLDER)
     shutil.rmtree(folder, ignore_errors=True)
     (folder / "libraries").mkdir(parents=True)
-    prefix = Path(output(PYTHON, "-c", "import sys; print(sys.base_prefix)"))
+    prefix = Path(output(PYTHON, "-c", "import sys; print(sys.base_prefix)")).resolve()  # pyenv may name it by a link
     if prefix == Path("/usr"):
         pytest.skip("needs vLLM on a Python that can be copied, such as conda's or pyenv's: make vllm PYTHON=...")
     link_or_copy(prefix, folder / "python")
