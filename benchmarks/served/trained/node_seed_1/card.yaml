@@ -1,11 +1,11 @@
 format: 1
 name: ppo_node
 reproduce: wwwserve train preset=node seed=1 tracking=none
-commit: dae01cf0ba74bf412812f49e7f6d40b8248d1f8c
+commit: d6d87ad325e119bba4c363a47fa4f0896c6d6a57
 dirty: false
 policy_sha256: 3398ece431ed036aab9efd14bcc915a260a340a9b03e0a006ceab065042e1518
-training: {warm_start_steps: 38613811, agent_steps: 14031360, quote_steps: 2806272, wall_s: 881.1}
-run: s1
+training: {warm_start_steps: 38613811, agent_steps: 14031360, quote_steps: 2806272, wall_s: 1609.0}
+run: 2027-01-07_22-50-29_s1
 wandb: null
 seeds:
   train: 1
@@ -155,13 +155,13 @@ scores:
       hpa: [152.255, 20.2874, 284.222]
       knative: [138.618, 37.6624, 239.573]
       idle_timeout: [153.928, -4.17065, 312.027]
-      always_on: [203.857, -9.88132, 417.595]
+      always_on: [203.857, -9.88131, 417.595]
       least_requests: [129.214, 23.8534, 234.574]
       constant:4-1-4: [192.07, -52.6961, 436.835]
       paper: [325.971, -37.7015, 689.644]
       random: [278.56, 103.449, 453.671]
       pricing_autoscaler: [195.758, 15.7746, 375.741]
-      tuned_pricing_rule: [228.312, 11.2012, 445.423]
+      tuned_pricing_rule: [228.312, 11.2013, 445.423]
     score: {ppo_node: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null, idle_timeout: null,
       always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
@@ -497,8 +497,8 @@ config:
 served:
 - {policy: this policy, reserve: learned, attainment: 0.9288144035545377, gpu_cost: 0.8062973532026482, welfare: 3619.9307638888263,
   gain: -0.011223079096958796, gain_error: 0.055016009600728916}
-- {policy: ppo_provider_v4, reserve: learned, attainment: 0.9312123313686479, gpu_cost: 0.8073603989088637, welfare: 3694.6429166665966,
-  gain: 0.010812513138986075, gain_error: 0.025803386480862632}
+- {policy: ppo_node, reserve: learned, attainment: 0.927207981137237, gpu_cost: 0.8131127998465022, welfare: 3556.7888194443785,
+  gain: -0.025374543491196624, gain_error: 0.04818474022782302}
 - {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9318789951184903, gpu_cost: 0.8327014358568814, welfare: 3682.537430555488,
   gain: 0.0, gain_error: 0.0}
 advice: {policy: this policy, reserve: learned, target_attainment: 0.99, reason: it was trained under it}
