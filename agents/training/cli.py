@@ -1,7 +1,6 @@
 """The command line of `wwwserve train`: Hydra, sweeps and resuming. Slow imports follow after the settings are checked."""
 
 import argparse
-import atexit
 import gc
 import os
 import re
@@ -82,10 +81,9 @@ OmegaConf.register_new_resolver(
 
 @contextmanager
 def _few_full_collections() -> Iterator[None]:
-    """Each walks through the million objects of torch and numba: seconds in all, while they load and at the exit."""
+    """Each walks through the million objects of torch and numba: seconds in all, while they load."""
     thresholds = gc.get_threshold()
     gc.set_threshold(*thresholds[:2], 1000)
-    atexit.register(gc.freeze)
     try:
         yield
     finally:
