@@ -29,13 +29,12 @@ from wwwserve.envs.recent_steps import RecentSteps
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Rendered, Renderer
 from wwwserve.envs.scenario import RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box, with_training_terms
+from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.games import FLEET, default_game, game_of
 from wwwserve.limits import FrontDoor
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig, put
-from wwwserve.market.observation import AT
 
 type ByAgent[Thing] = dict[str, Thing]
 __all__ = ["MarketAECEnv", "MarketParallelEnv", "env", "parallel_env", "raw_env"]
@@ -358,7 +357,7 @@ class MarketView(Rendered):
     def _parts(self) -> dict[str, dict[str, Any]]:
         """Return the info of each agent; it has the mask if no observation holds that."""
         batch = self.batch
-        columns = batch.reward_parts[0], batch.latencies[0], batch.dollars[0], batch.observations[0, :, AT.online]
+        columns = batch.reward_parts[0], batch.latencies[0], batch.dollars[0], is_online(batch.observations[0])
         rows = zip(self.possible_agents, *map(np.ndarray.tolist, columns), self._invalid, self._masks(), strict=False)
         infos: dict[str, dict[str, Any]] = {
             agent: {
@@ -370,7 +369,7 @@ class MarketView(Rendered):
                 "latency": latency,
                 "dollars": dollars,
                 "action_mask": mask,
-                "online": online > 0.0,
+                "online": online,
             }
             for agent, (attained, missed, wealth, energy), latency, dollars, online, invalid, mask in rows
         }
