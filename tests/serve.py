@@ -1,11 +1,12 @@
-"""Runs a node by a user's command."""
+"""Runs a node by a user's command, and an engine for it."""
 
 import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from threading import Timer
+from threading import Thread, Timer
 
 
 @contextmanager
@@ -27,3 +28,37 @@ def serve(*command: str, folder: Path | None = None) -> Iterator[str]:
             guard.cancel()
             process.terminate()
     assert process.returncode == 0
+
+
+class _Engine(BaseHTTPRequestHandler):
+    """Gives one answer that fits every route."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        answer = {
+            "choices": [{"index": 0, "text": "Hi", "message": {"role": "assistant", "content": "Hi"}, "finish_reason": "stop"}],
+            "usage": {"prompt_tokens": 3, "completion_tokens": 1, "input_tokens": 3, "output_tokens": 1},
+            "stop_reason": "end_turn",
+            "status": "completed",
+            "data": [{"id": "m", "max_model_len": 32768}],
+        }
+        gauges = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc 0\n"
+        body = (gauges if self.path == "/metrics" else json.dumps(answer)).encode()
+        self.send_response(200)
+        self.send_header("content-type", "application/json")
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_POST = do_GET  # noqa: N815
+
+
+@contextmanager
+def any_answer_engine() -> Iterator[int]:
+    """Run an engine that has every route and every stored response; gives its port."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), _Engine) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        yield server.server_port
+        server.shutdown()

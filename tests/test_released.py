@@ -16,7 +16,7 @@ import sys
 import tarfile
 import time
 from contextlib import AbstractContextManager, ExitStack, redirect_stdout, suppress
-from itertools import permutations
+from itertools import permutations, product
 from operator import attrgetter
 from pathlib import Path
 from unittest.mock import patch
@@ -36,10 +36,11 @@ from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.stored_settings import stored_overrides
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import RELEASED, RELEASES, ROOT
-from tests.serve import serve
-from wwwserve import RunConfig, configure, load, scenario, train
+from tests.serve import any_answer_engine, serve
+from wwwserve import RunConfig, configure, exploit, load, scenario, train
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
+from wwwserve.agents.exploit.run import _target_of
 from wwwserve.agents.policies.registry import total_steps
 from wwwserve.agents.training.cli import main as train_command
 from wwwserve.agents.training.cli import resumed
@@ -945,6 +946,131 @@ def test_a_keeper_starts_on_its_backup(release):
     with node("--config=ann.yaml", "--data-dir=backup") as url:
         assert served_by(url) == "bec2bd6e"
     assert "2 accounts, 100040.000000 credits" in live_bridge("ledger", "audit", "backup")
+
+
+PROTECTIONS_OF_ANN = (
+    "api.keys_file=users.keys",
+    "peers.require_max_tokens=true",
+    "trade.budget_per_day=5000",
+    "trade.max_price=[{prompt: 3000, output: 12000}]",
+)
+
+
+def with_key(url, user, body=None):
+    key = Path(f"{user}.key").read_text().strip()
+    return Request(url, body and json.dumps(body).encode(), {"authorization": f"Bearer {key}", "content-type": "application/json"})
+
+
+@data_of("0.18.0")
+def test_the_network_of_0_18_0_restarts_with_its_terms_and_protections_and_trades(release):
+    with pytest.raises(SettingsError) as refusal:
+        check_protections(node_settings(Path("ann.yaml"), {}), ())
+    named = {line.partition(":")[0] for line in str(refusal.value).splitlines()}
+    assert named == {setting.partition("=")[0] for setting in PROTECTIONS_OF_ANN}
+    with node("--config=ann.yaml", *PROTECTIONS_OF_ANN) as ann, node("--config=bob.yaml") as bob:
+        status = get(with_key(f"{ann}/status", "alice"))
+        assert (status["id"][:8], status["trade"]["line"]) == ("a4319151", 30_000)
+        assert status["policy_version"]["checksum"] == "e036bd00f0a3"
+        assert get(f"{bob}/status")["id"][:8] == "2bbbc401"
+        assert eventually(served_by, bob, "l4_qwen3_8b") == "a4319151"
+
+
+@data_of("0.18.0")
+def test_a_plan_reads_the_three_runs_of_a_keeper(release):
+    history, _ = node_folder.read(Path("ann"), None)
+    requests = history.requests
+    assert (len(requests), requests["output_tokens"].sum()) == (122, 4840)
+    assert np.ptp(requests["arrival_s"]) == pytest.approx(2377, abs=1)
+    assert "10 requests for models of peers are left out." in history.notes
+
+
+@data_of("0.18.0")
+def test_stored_responses_keep_their_owners(release):
+    def status_of(user, path, body=None):
+        try:
+            with urlopen(with_key(f"{url}/v1/responses{path}", user, body)) as reply:
+                return reply.status
+        except HTTPError as error:
+            with error:
+                return error.code
+
+    with any_answer_engine() as port, patch.dict(os.environ, ENGINE_PORT=str(port)), node("--config=office.yaml") as url:
+        for user, owner in product(("alice", "carol"), ("alice", "carol", "nobody")):
+            item = {"model": "m", "input": [{"type": "item_reference", "id": f"msg_{owner}1"}]}
+            assert [status_of(user, f"/resp_{owner}1"), status_of(user, "", item)] == [200 if user == owner else 404] * 2
+
+
+@data_of("0.18.0")
+def test_a_node_remembers_that_its_owner_has_opened_it(release, monkeypatch):
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")  # for launch_command
+    monkeypatch.setenv("VLLM_API_KEY", "throwaway")
+    [port] = map(str, reserve_ports(1))
+    for file in Path("shed.yaml"), Path("shed/engines.json"):  # its port may be somebody else's
+        file.write_text(file.read_text().replace("23557", port))
+    with node("--config=shed.yaml") as url:
+        assert eventually(served_by, url)
+
+
+@data_of("0.18.0")
+@trains
+def test_a_run_of_the_default_node_continues_with_all_its_settings(release):
+    class FirstUpdateError(Exception):
+        pass
+
+    def stop(figures, step):
+        if "learner/learning_rate" in figures:
+            raise FirstUpdateError(step, figures["learner/learning_rate"])
+
+    before = dict(flatten(read_yaml(Path("runs/node/config.yaml"))))
+    with pytest.raises(FirstUpdateError) as update:
+        train(configure(RunConfig, resumed(["resume=runs/node"])), release / "more", watch=stop)
+    step, rate = update.value.args
+    assert step > 10_752 and rate == pytest.approx(0.002366, abs=1e-6)
+    after = dict(flatten(read_yaml(Path("more/config.yaml"))))
+    assert {key for key in before if before[key] != after[key]} == {"resume"}
+
+
+@data_of("0.18.0")
+@trains
+def test_a_finished_sweep_of_two_variants_trains_nothing(release, capfd):
+    before = {file: file.read_bytes() for name in ("evaluation.json", "metrics.csv") for file in Path("runs/entropy").rglob(name)}
+    run_training(
+        "-m seed=0,1 agents.ent_coef=0.001,0.01 env=town.yaml agents.steps=512 agents.networks=4 agents.minibatch=128 "
+        "curve_seeds=0 quote_search.share=0 resume=auto hydra.sweep.dir=runs/entropy"
+    )
+    assert re.search(r"(?s)2,521.*2,525", capfd.readouterr().out)
+    assert {file: file.read_bytes() for file in before} == before
+
+
+def exploit_of_ppo_node(output, *overrides):
+    return exploit("./ppo_node", ["env=town.yaml", "workers=1", "tracking=none", f"output={output}", *overrides])
+
+
+@data_of("0.18.0")
+def test_a_finished_search_for_responses_shows_its_gain_and_searches_nothing(release, capfd):
+    result = exploit_of_ppo_node("runs/finished", "effort=0.002")
+    assert "done: " not in capfd.readouterr().err
+    assert (round(result.gain.point), round(result.staying)) == (44, 755)
+    assert result.searches[0].results[result.searches[0].best()]["chosen"] == "constant:4-4-4-4"
+
+
+@data_of("0.18.0")
+@pytest.mark.parametrize("change", ["effort=0.003", "seed=1", "first_seed=5", "env.engine_jitter=0.2", "market.miss_price=3", None])
+def test_a_stored_search_is_not_taken_for_other_settings_or_newer_weights(release, change):
+    overrides = ["env=town.yaml", "effort=0.002", "output=runs/finished"]
+    assert _target_of("./ppo_node", overrides).folder.exists()
+    if change is None:
+        os.utime("ppo_node/policy.onnx", (2**32, 2**32))
+    assert not _target_of("./ppo_node", [*overrides, *filter(None, [change])]).folder.exists()
+
+
+@data_of("0.18.0")
+def test_a_stopped_search_for_responses_continues(release):
+    [folder] = Path("runs/stopped").iterdir()
+    before = {file: file.read_bytes() for file in folder.glob("*.json")}
+    assert exploit_of_ppo_node("runs/stopped", "effort=0.005").responses == [folder.absolute() / "response"]
+    assert {file: file.read_bytes() for file in before} == before
+    assert (folder / "ppo/ppo.log").read_text().count(" 1,024 of ") == 1, "the first update is not repeated"
 
 
 def test_the_market_with_quotes_plays_the_episodes_of_0_3_0() -> None:

@@ -10,9 +10,7 @@ import shlex
 import subprocess
 import sys
 from contextlib import suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from importlib.util import find_spec
-from threading import Thread
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -22,22 +20,14 @@ import pytest
 
 import wwwserve
 from tests.releases import LAST_RELEASE, RELEASED, RELEASES, ROOT
-from tests.serve import serve
+from tests.serve import any_answer_engine, serve
 
 pytestmark = pytest.mark.e2e
 
 MANUAL = json.loads((RELEASED / RELEASES[LAST_RELEASE] / "manual.json").read_text("utf-8"))
-NAMES = MANUAL["api"] | MANUAL["names_outside_api"]
+NAMES = MANUAL["api"]
 NEEDS_TORCHRL = {"wwwserve.MarketTorchEnv", "wwwserve.MarketTask"}
-ANNOUNCED_BREAKS = {
-    *(f"wwwserve/{kind}-v{version}" for kind in ("market", "provider") for version in (1, 2, 3)),
-    "wwwserve.MarketParallelEnv(market)",
-    "wwwserve.MarketParallelEnv(mask)",
-    "wwwserve.MarketAECEnv(market)",
-    "wwwserve.MarketAECEnv(mask)",
-    "wwwserve.terms(name)",
-    "wwwserve.BatchedMarket.hold_engines(check)",
-}
+ANNOUNCED_BREAKS: set[str] = set()
 """What CHANGELOG.md gives an upgrade step for: environment ids, and changed parameters as FUNCTION(PARAMETER)."""
 LIVE_BRIDGE = sys.executable, "-m", "live_bridge"
 
@@ -86,16 +76,16 @@ def test_a_name_keeps_its_parameters_and_members(path):
 def test_environments_keep_their_ids_arguments_and_observation_entries():
     assert set(MANUAL["environments"]) - ANNOUNCED_BREAKS <= {*gymnasium.registry, *pettingzoo.parallel_registry}
     for name, value in MANUAL["environment_arguments"].items():
-        wwwserve.market_v4.parallel_env(**{"scenario": "tiny", name: value})
+        wwwserve.parallel_env(**{"scenario": "tiny", name: value})
     entries = MANUAL["observation_entries"]
-    assert [getattr(wwwserve.market.observation.AT, name) for name in entries] == list(range(len(entries)))
+    assert [getattr(wwwserve.AT, name) for name in entries] == list(range(len(entries)))
 
 
 def test_policies_profiles_and_files_keep_their_names():
     assert all(wwwserve.load(name) for name in MANUAL["policies"])
     assert set(MANUAL["profiles"]) <= wwwserve.profiles().keys()
     assert [path for path in MANUAL["paths"] if not (ROOT / path).exists()] == []
-    assert all(map(find_spec, MANUAL["studies_in_tutorials"]))
+    assert all(map(find_spec, MANUAL["studies"]))
 
 
 @pytest.mark.usefixtures("folder")
@@ -128,6 +118,8 @@ def names_in(file):
     text = file.read_text("utf-8")
     if file.suffix == ".json":
         return keys_in(json.loads(text))
+    if file.suffix == ".yaml":
+        return set(re.findall(r"(?m)^(\w+):", text))
     return {column.rpartition("/")[2] for column in next(csv.reader(text.splitlines()))}
 
 
@@ -162,37 +154,10 @@ def ask(url, route, model=None):
         return reply.status, reply.headers, reply.read().decode()
 
 
-class Engine(BaseHTTPRequestHandler):
-    """Gives one answer that fits every route."""
-
-    protocol_version = "HTTP/1.1"
-
-    def do_GET(self):
-        self.rfile.read(int(self.headers.get("content-length", 0)))
-        answer = {
-            "choices": [{"index": 0, "text": "Hi", "message": {"role": "assistant", "content": "Hi"}, "finish_reason": "stop"}],
-            "usage": {"prompt_tokens": 3, "completion_tokens": 1, "input_tokens": 3, "output_tokens": 1},
-            "stop_reason": "end_turn",
-            "status": "completed",
-            "data": [{"id": "m", "max_model_len": 32768}],
-        }
-        gauges = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc 0\n"
-        body = (gauges if self.path == "/metrics" else json.dumps(answer)).encode()
-        self.send_response(200)
-        self.send_header("content-type", "application/json")
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_POST = do_GET  # noqa: N815
-
-
 @pytest.fixture
 def engine_port():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Engine) as server:
-        Thread(target=server.serve_forever, daemon=True).start()
-        yield server.server_port
-        server.shutdown()
+    with any_answer_engine() as port:
+        yield port
 
 
 def test_a_node_accepts_the_settings_and_keeps_its_routes_fields_and_metrics(folder, engine_port):

@@ -251,3 +251,15 @@
       settings: {agents.node_limits: always, agents.league.snapshots: 2}
     runs/fleet: {steps: 960, first: [640, 960], last: [960, 960]}
     runs/teacher: {steps: 1920, first: [1280, 1920], last: [1920, .inf]}
+0.18.0:
+  commands:
+    ledger audit ann: [145 entries, 60040.000000 credits, head 7dfc74b6]
+    ledger audit bob: [112 entries, head 003a5266]
+    replay ann/event_log.1.jsonl --policy=./ppo_node: ["5676 events, the same commands, 92 policy queries"]
+    replay ann/event_log.2.jsonl --policy=./ppo_node: ["1137 events, the same commands, 19 policy queries"]
+    replay ann/event_log.jsonl --policy=./ppo_node: ["1067 events, the same commands, 19 policy queries"]
+    replay bob/event_log.jsonl --policy=./ppo_node: ["5116 events, the same commands, 91 policy queries"]
+  statements:
+    ann: {bought: 10, spent: 0.022725, sold: 5, earned: 0.006353}
+  logits: {ppo_node: [106, 211.908, -25.596]}
+  quotes: {ppo_node: 3.6779}

@@ -403,7 +403,8 @@ DIGESTS_OF_0_15_0 = [
 def drawn_actions(env):
     random = np.random.default_rng(2)
     while env.agents:
-        yield dict(zip(env.agents, (5 * random.random((4, 4))).astype(int), strict=True))
+        spaces = {agent: env.action_space(agent) for agent in env.agents}
+        yield {agent: (space.nvec * random.random(space.shape)).astype(int) for agent, space in spaces.items()}
 
 
 @pytest.fixture
@@ -529,6 +530,56 @@ def test_a_model_saved_by_stable_baselines3_is_exported_and_plays_as_in_0_17_0(n
     policy = wwwserve.load_trained("./exported", sample_seed=None)
     episode = Episode(arguments={"scenario": "town.yaml", "market": "terms.yaml"}, seed=6, policy=policy)
     assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
+AS_A_NODE = OWN_TARGET | CHECKED | {"env.size_estimator": True, "env.limits.reserve": "learned", "env.limits.make_or_buy": True}
+TOWN = {"scenario": "town.yaml"}
+DIGESTS_OF_0_18_0 = [
+    ({}, 1, "ppo_node", "fc211e597d464ab6", [3092.15, 1799.88, 24895.4]),
+    (TOWN | {"overrides": AS_A_NODE}, 2, "ppo_node", "6baec74427142c55", [2583.64, 1299.79, 6697.89]),
+    ({"scenario": "./ppo_node/card.yaml"}, 3, "ppo_node", "5aef61c464338fdd", [5116.19, 2621.0, 28229.88]),
+    (TOWN, 4, "runs/entropy/0*/ppo_*", "02cc0d43b7f2789d", [2393.15, 1292.4, 6641.08]),
+    (TOWN, 5, "runs/finished/*/response", "617c5e8a1b0b1cea", [2064.33, 1052.23, 6211.1]),
+    (TOWN, 6, "runs/stopped/*/continued/response", "abc5f596796a5579", [1537.17, 780.56, 6246.94]),
+]
+
+
+@pytest.fixture
+def data_of_0_18_0(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/7118340/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(
+    ("name", "digest", "sums"),
+    [
+        ("market-v4", "bcc85f7416852fbf", [124.27, 70.12, 25575.29]),
+        ("market-v0", "98a001a3f239c3d0", [3372.0, 1679.75, 40805.71]),
+        ("fleet-v0", "28ca39c5bd89f683", [-2892.55, -1443.41, 205114.63]),
+    ],
+)
+def test_an_id_without_arguments_plays_as_in_0_18_0(name, digest, sums):
+    env = pettingzoo.make("parallel", f"wwwserve/{name}")
+    env.reset(seed=0)
+    assert digest_of_steps(env, drawn_actions(env)) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.parametrize(("arguments", "seed", "pattern", "digest", "sums"), DIGESTS_OF_0_18_0)
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_18_0")
+def test_the_default_provider_and_its_responses_play_as_in_0_18_0(arguments, seed, pattern, digest, sums):
+    [policy] = Path().glob(pattern)
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=f"./{policy}")) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("data_of_0_18_0")
+def test_a_saved_state_hands_over_as_in_0_18_0():
+    env = wwwserve.market_v4.parallel_env("town.yaml", overrides=AS_TRAINED)
+    with np.load("state.npz") as state:
+        env.restore(dict(state))
+    assert digest_of_steps(env, drawn_actions(env)) == ("22c2387b9936dc5b", pytest.approx([627.29, 279.9, 2154.12], abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:
