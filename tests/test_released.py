@@ -34,6 +34,8 @@ from live_bridge.errors import SettingsError
 from live_bridge.node.deployment.protections import check_protections
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.stored_settings import stored_overrides
+from live_bridge.scheduler import event_log
+from live_bridge.scheduler.log_format import read_lines
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import RELEASED, RELEASES, ROOT
 from tests.serve import any_answer_engine, serve
@@ -140,7 +142,7 @@ def statement_totals(folder: str, *columns: str) -> list[float]:
 
 def test_every_release_has_expected_values() -> None:
     assert list(EXPECTED) == list(RELEASES)
-    kinds = "commands balances statements logits quotes runs evaluations served restarts slow".split()
+    kinds = "logs commands balances statements logits quotes runs evaluations served restarts slow".split()
     assert {kind for entries in EXPECTED.values() for kind in entries} == set(kinds)
 
 
@@ -148,6 +150,28 @@ def test_every_release_has_expected_values() -> None:
 def test_a_command_reads_a_stopped_nodes_folder(release: Path, case: str, expected: list[str]) -> None:
     output = re.sub(r"\s+", " ", live_bridge(*case.split()))
     assert all(fact in output for fact in expected), output
+
+
+@each_of("logs")
+def test_an_event_log_is_read_whole_and_replay_names_its_release(release: Path, case: str, expected: int, request) -> None:
+    version = request.node.callspec.params["release"].replace("0.2.0", "0.1.0")  # which is how 0.2.0 called itself
+    assert f": {expected} events read, and not replayed: wwwserve {version} " in live_bridge("replay", case)
+
+
+@data_of(*RELEASES)
+def test_every_event_log_opens_and_a_plan_takes_its_requests(release: Path) -> None:
+    logs = [file for file in release.rglob("*.jsonl") if file.name != "progress.jsonl" and b'"state":' in file.read_bytes()]
+    assert logs
+    for file in logs:
+        header, *lines = event_log.read(file)
+        events = list(read_lines(header, iter(lines), str(file)))
+        own = [event.values for event in events if event.name == "RequestArrived" and not event.values["peers"]]
+        log = node_folder._Reader()
+        log.read(file, lambda _: None)
+        assert log.requests()["prompt_tokens"].tolist() == [max(values["prompt_tokens"], 1) for values in own]
+    for file in release.rglob("event_log.jsonl"):
+        model = "chat" if b'["code"]' in file.read_bytes() else None  # a node of 0.5.0 has several
+        assert node_folder.read(file.parent, model)[1].engines
 
 
 @each_of("balances")
@@ -491,11 +515,6 @@ def test_a_backup_settles_at_the_rate_of_its_stored_settings(release):
     assert owed(settlement) == OWED
     for pattern in r"hidden \S+ +20000\.0", r"invoice 1 .* 100\.0", "at 250 credits", r"501\.314400 +2\.01":
         assert re.search(pattern, settlement)
-
-
-@data_of("0.10.0")
-def test_a_replay_with_another_policy_names_the_one_that_ran(release):
-    assert "93004385ba72" in live_bridge("replay", "keeper/event_log.jsonl", "--policy=ppo_provider_v4", status=1)
 
 
 @data_of("0.10.0")

@@ -42,10 +42,9 @@ class Standby:
 
     _resumed: tuple[Draws, int] | None = None  # saved draws, and the policy's decisions when they were resumed
 
-    def __init__(self, policy: Drawing, name: str | None = None) -> None:
-        """`name` is that of the default provider when a log or a state was written."""
+    def __init__(self, policy: Drawing) -> None:
         self._policy = policy
-        self._load(name or OPEN_POLICY)
+        self._load(OPEN_POLICY)
 
     def _load(self, name: str) -> None:
         if name not in NODE_POLICIES:

@@ -16,8 +16,8 @@ from live_bridge.ledger.transactions import VERDICTS, Side, Vote
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
+from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
 from live_bridge.scheduler.events import CancelDuel, RequestFinished, RequestVote, SettleDuel, StartDuel, Verdict, VoteReceived
-from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.trade.buyer import Buyer
 from wwwserve.market.action import TIER_NAMES
 

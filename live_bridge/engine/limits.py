@@ -55,7 +55,6 @@ def make_or_buy_report(settings: NodeSettings, terms: MarketConfig, *, is_handed
 def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> LimitsConfigured:
     """On a reload, admission control stays as in the settings `at_start`."""
     capacity = settings.capacity
-    admission = (at_start or settings).admission
     target = capacity.target if settings.may_release else 0.0
     folder = folder_of(settings.policy) if capacity.as_trained else None
     return LimitsConfigured(
@@ -68,19 +67,12 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         floor_headroom=capacity.headroom or FLOOR_HEADROOM,
         is_provider=bool(capacity.miss_cost),
         protects_users=bool(target or capacity.target_attainment),
-        admission=admission,
+        admission=(at_start or settings).admission,
         reserve_target=settings.reserve_target,
         reserve_headroom=capacity.headroom or (FALLBACK_HEADROOM if capacity.reserve == FALLBACK else HEADROOM),
         own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
-        wakes_for_peers=True,
         keeps_headroom=capacity.headroom is not None,
-        needs_evidence=bool(admission),
-        ignores_outliers=True,
-        aligns_turns=True,
-        counts_request_age=True,
-        starts_warm=True,
         never_forwards=never_forwards(settings.policy),
-        always_keeps_reserve=bool(settings.reserve_target),
         make_or_buy=make_or_buy_of(settings)[0],
         as_trained=bool(capacity.as_trained) and not was_trained_under_limits(read_card(folder) if folder else {}),
         formula_inside=bool(capacity.as_trained) and capacity.reserve_name in (FORMULA, FALLBACK),

@@ -4,7 +4,8 @@ from typing import NamedTuple
 
 from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE
 from live_bridge.execution.record import OF_PEERS
-from live_bridge.scheduler.state_machine import QUEUE_FULL, SET_BACK
+from live_bridge.scheduler.routing import QUEUE_FULL
+from live_bridge.scheduler.state_machine import SET_BACK
 from wwwserve.market.quote_function import Kind
 
 QUOTE, LEVELS, PAPER, LIMIT, RULE = "quote", "forward level", "paper's rules", "limit", "fixed rule"

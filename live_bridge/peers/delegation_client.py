@@ -62,8 +62,8 @@ from live_bridge.peers.client import ClockError, PeerClient, PeerUnavailableErro
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S, UPLOAD_BYTES_S
 from live_bridge.peers.directory import LONGEST_MODEL
 from live_bridge.peers.refusals import Refusals
+from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
-from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.trade.asks import Ask, charges_for_tokens, fixed_ask, read_ask
 from live_bridge.trade.billing import Progress
 from live_bridge.trade.books import Books

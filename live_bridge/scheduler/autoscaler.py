@@ -3,11 +3,9 @@
 import math
 import statistics
 from collections.abc import Container, Sequence
-from typing import Any
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import POLICY, STANDBY, OwnEngine
-from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
 from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD
@@ -29,12 +27,32 @@ _IDLE_RATE = 1e-4
 """Requests per s below which an engine has had no recent users, as in merit_order.survey."""
 
 
+def _until_configured() -> on.LimitsConfigured:
+    return on.LimitsConfigured(
+        **NO_LIMITS | {"min_running": 1},
+        is_dry_run=False,
+        target_attainment=0.0,
+        floor_headroom=0.0,
+        is_provider=False,
+        protects_users=False,
+        admission=0,
+        reserve_target=0.0,
+        reserve_headroom=0.0,
+        own_tiers=(),
+        keeps_headroom=False,
+        make_or_buy=make_or_buy.OFF,
+        never_forwards=False,
+        as_trained=False,
+        formula_inside=False,
+        checks_prices=False,
+    )
+
+
 class Autoscaler:
     """Moves each engine's `power` towards its wanted state, except in a dry run. Times are market seconds."""
 
     def __init__(self, engines: list[OwnEngine]) -> None:
-        limits: dict[str, Any] = NO_LIMITS | {"min_running": 1}
-        self.limits = on.LimitsConfigured(**limits, is_dry_run=False)
+        self.limits = _until_configured()
         self.recent_misses = 0  # see state.Outcomes
         self.fleets: list[FleetState] = []  # of the engines that share models and follow the policy; none without a target
         self.able: dict[int, Sequence[int]] = {}  # as in FleetState
@@ -50,8 +68,8 @@ class Autoscaler:
         for engine in engines:
             engine.node.gpu = gpus.index(engine.gpu)
             engine.node.admission = self.limits.admission
-            engine.node.needs_evidence = int(self.limits.needs_evidence)
-            engine.node.ignores_outliers = int(self.limits.ignores_outliers)
+            engine.node.needs_evidence = int(bool(self.limits.admission))
+            engine.node.ignores_outliers = 1
             engine.node.make_or_buy = int(self.limits.make_or_buy) if engine.world.terms[0].payment_rule > 0 else make_or_buy.OFF
             if not engine.node.make_or_buy:
                 clear_fields(engine.node, _BILLS)
@@ -162,7 +180,7 @@ class Autoscaler:
 
     def _warm_up(self, engine: OwnEngine, wanted: Sequence[int]) -> Sequence[int]:
         """The reserve's mask makes a young market trade. An engine outside the reserve trades as its policy wants."""
-        if not (self.limits.starts_warm and self.limits.reserve_target):
+        if not self.limits.reserve_target:
             return power.WARM_UP_ACTION
         if not engine.node.target:
             return wanted[ACCEPT], wanted[FORWARD], power.START
@@ -239,8 +257,6 @@ class Autoscaler:
                 decide.hold(engine.node, now + decide.KEEP_S)
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
-        if self.limits.is_provider and not self.limits.reserve_target:
-            self.fleets = [one._replace(limits=limits_in_force(self.limits, self._engines, one.demand, now)) for one in self.fleets]
         if not self._is_left_to_policy:
             decide.relieve_queues(self.all, since_s=now - span_s, now=now)
         for fleet in self.fleets if span_s > 0.0 else ():
@@ -290,9 +306,7 @@ class Autoscaler:
         """Count a provider's time, and average the demand, from the market's first demand."""
         for node in self.all.node:
             if self.awaits_demand:
-                self._begun_s = node.switched_s = now
-                if self.limits.aligns_turns:
-                    node.settled_s = now
+                self._begun_s = node.switched_s = node.settled_s = now
             elif 0.0 < now - self._begun_s < capacity.TREND_S:
                 weight = span_s / (now - self._begun_s) - span_s / min(now, capacity.TREND_S)  # beyond that of capacity.survey
                 for tier, demand_tps in enumerate(node.market_demand):

@@ -43,22 +43,20 @@ STANDBY = "default provider"
 class OwnEngine:
     """One engine of the node. Times are market seconds."""
 
-    # defaults, also for the state in event logs of release 0.4.0; the first four are as in EngineConfigured
-    idle_s = 0.0
-    gpu = ""
-    max_turn_s = 0.0
-    keeps_minimum = True
-    next_wake_s = 0.0  # see Autoscaler.wake
-    used_s = 0.0  # when it last had a request
-    cost_per_s = 0.0  # as configured; under a target, that of `node` follows the worth of a miss
-    market_cost_per_s = 0.0  # as in EngineConfigured
-    is_replica = False  # likewise
-
     def __init__(self, index: int, world: World, load: EngineLoadEstimate) -> None:
         self.index, self.world, self.load, self.node = index, world, load, world.node[SELF]
         self.row = allocate_records(membership.MEMBER, 1)[0]  # what the other engines know of it
         self.context_tokens = BLOCK_TOKENS * load.profile.kv_blocks
         self.models: list[str] = []  # empty = unknown
+        self.idle_s = 0.0  # this and the next five as in EngineConfigured
+        self.gpu = ""
+        self.max_turn_s = 0.0
+        self.keeps_minimum = True
+        self.market_cost_per_s = 0.0
+        self.is_replica = False
+        self.cost_per_s = 0.0  # as configured; under a target, that of `node` follows the worth of a miss
+        self.next_wake_s = 0.0  # see Autoscaler.wake
+        self.used_s = 0.0  # when it last had a request
         self.answers = True
         self.is_paused = False  # by its owner, or removed from the settings
         self.down_since_s = 0.0
@@ -286,10 +284,9 @@ class OwnEngine:
 class OwnEngines:
     """The engines of a node by index. The record of the first also counts the node's business with peers."""
 
-    is_provider = False  # as in LimitsConfigured; a default also for the state in event logs of release 0.4.0
-
     def __init__(self, world: World, load: EngineLoadEstimate) -> None:
         self.all = [OwnEngine(0, world, load)]
+        self.is_provider = False  # as in LimitsConfigured
         self.is_plain = True  # there is one engine, which is never released: its world is the node's
         self.siblings_alive = 0  # other engines among the first one's `peers_alive`
         self.uses_formula = False  # among its own engines, in place of a learned quote

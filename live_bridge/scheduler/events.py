@@ -194,14 +194,6 @@ class ExecutorFailed:
 
 
 @dataclass(slots=True)
-class EngineFailed:
-    """An engine has failed a request before any output. Another one that serves takes over. Only in logs up to 0.10.0."""
-
-    request: str
-    avoid_s: float  # for which the engine gets no request that another can execute
-
-
-@dataclass(slots=True)
 class EngineRefused:
     """An engine has answered a request with an error, or is expected to. It moves to one of `engines`, which may have to start."""
 
@@ -215,7 +207,7 @@ class EngineAvoided:
     """An engine fails requests that others serve."""
 
     engine: int
-    avoid_s: float  # as in EngineFailed
+    avoid_s: float  # for which it gets no request that another can execute
 
 
 @dataclass(slots=True)
@@ -403,27 +395,20 @@ class LimitsConfigured:
     all_on_s: float
     max_starts_per_hour: int
     is_dry_run: bool
-    target_attainment: float = 0.0  # 0 = none
-    floor_headroom: float = 0.0
-    is_provider: bool = False  # as in FleetState
-    protects_users: bool = False  # it declines peers' work that would make its own users late
-    admission: int = 0  # as in market/admission.py
-    reserve_target: float = 0.0  # of a provider that keeps the market's reserve, also if it never releases; 0 = it does not
-    reserve_headroom: float = 0.0
-    own_tiers: Sequence[int] | None = None  # protected even before their first request; None = as up to release 0.6.0
-    wakes_for_peers: bool = False  # for offers whose deadline a start would miss
-    needs_evidence: bool = False  # admission control follows `EngineProgress`; False = as up to release 0.7.0
-    keeps_headroom: bool = False  # as in the provider's record
-    ignores_outliers: bool = False  # likewise
-    aligns_turns: bool = False  # turns of the merit order count from the first demand; False = from its start, as up to 0.8.0
-    counts_request_age: bool = False  # of a peer's request, in offers as in quotes; False = as up to 0.10.0
-    always_keeps_reserve: bool = False  # also with one engine that cannot be released; False = as up to 0.10.0
-    make_or_buy: int = 0  # as in the provider's record
-    starts_warm: bool = False  # it trades, and publishes its forecasts in full, from the first request; False = as up to 0.12.0
-    never_forwards: bool = False  # the owner has fixed that level, which the reserve's mask may hide from decisions
-    as_trained: bool = False  # this and the next two as in the provider's record
-    formula_inside: bool = False
-    checks_prices: bool = False
+    target_attainment: float  # 0 = none
+    floor_headroom: float
+    is_provider: bool  # as in FleetState
+    protects_users: bool  # it declines peers' work that would make its own users late
+    admission: int  # as in market/admission.py
+    reserve_target: float  # of a provider that keeps the market's reserve, also if it never releases; 0 = it does not
+    reserve_headroom: float
+    own_tiers: Sequence[int]  # protected even before their first request
+    keeps_headroom: bool  # as in the provider's record
+    make_or_buy: int  # likewise
+    never_forwards: bool  # the owner has fixed that level, which the reserve's mask may hide from decisions
+    as_trained: bool  # this and the next two as in the provider's record
+    formula_inside: bool
+    checks_prices: bool
 
 
 @dataclass(slots=True)
@@ -548,7 +533,7 @@ class DuelFinished:
 Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | EngineMeasured | CacheMeasured | MetricsStale | EngineDown | EngineUp | Tick
-    | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
+    | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
     | PaymentBlocked | PeerQuoteKnown | EngineQueueing | DemandUnknown
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded

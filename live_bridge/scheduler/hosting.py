@@ -30,8 +30,7 @@ class Hosting:
         record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
         record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
         record.wants_formula = int(on.WANTS_LEARNED_QUOTE not in told)
-        if self.autoscaler.limits.counts_request_age:
-            record.offered_s = record.arrival_s  # that is now; quotes forecast the prefill backlog for this time
+        record.offered_s = record.arrival_s  # that is now; quotes forecast the prefill backlog for this time
         return details
 
     def quote(self, asked: on.QuoteRequested, now: float) -> list[on.Command]:
@@ -68,7 +67,7 @@ class Hosting:
         r = self.requests.open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
         self.requests.max_tokens[r] = offer.max_tokens
         details = self._add_details(r, offer.details)
-        if self.autoscaler.limits.counts_request_age and not offer.is_vote:
+        if not offer.is_vote:
             self.world.request[r].arrival_s -= min(details.age_s, slo_s - max(remaining_s, 0.0))  # a peer can claim any age
         engine = self.placement.choose_among(r, offer.engines, now)
         w, node = engine.world, engine.node
@@ -83,7 +82,7 @@ class Hosting:
             node.offers_declined += 1
         if not taken:
             self.requests.close(r)
-            if offer.is_only_here and self.autoscaler.limits.wakes_for_peers:
+            if offer.is_only_here:
                 self.autoscaler.wake(engine, now)
             return [on.Decline(offer.request)]
         record = w.request[r]
@@ -109,7 +108,7 @@ class Hosting:
         sellers = [] if offer.is_only_here or record.origin == NONE else self.autoscaler.sellers(now)
         others = [row for row in sellers if row is not self.world.row[record.origin]]
         answered = (tier for tier in range(TIERS) if self.node.tier_answers[tier])
-        tiers = [] if limits.own_tiers is None else [*limits.own_tiers, *answered]
+        tiers = [*limits.own_tiers, *answered]
         slo_s = self.config.slo_s
         outputs = [engine.protected_output(tier, slo_s[tier], others, is_expected=tier in tiers) for tier in range(TIERS)]
         return capacity.would_violate_own_slo(engine.node, engine.load.record, engine.load.profile, record, outputs, slo_s)

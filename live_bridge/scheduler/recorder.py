@@ -23,7 +23,7 @@ from wwwserve.market.quote_function import Kind
 MAX_PEERS = 16
 """In one decision. A request that only peers can serve may be offered to any number."""
 _LIMITS = frozenset({*OWNERS_LIMITS, NO_CREDIT})
-_NOTED = frozenset({on.QuotesReceived, on.OfferAnswered, on.ExecutorFailed, on.EngineRefused, on.EngineFailed})
+_NOTED = frozenset({on.QuotesReceived, on.OfferAnswered, on.ExecutorFailed, on.EngineRefused})
 _CHANGE_PROFILES = frozenset({on.EngineAdded, on.EngineMeasured, on.EngineSize, on.EngineQueueing, on.EngineLoad})
 
 
@@ -136,7 +136,7 @@ class Recorder:
             candidate.reply = self._refusal(record, event.peer, "declined") if is_refusal else event.answer
             if event.answer != "accepted":
                 self._conclude(record, r, commands, now)
-        elif isinstance(event, (on.EngineRefused, on.EngineFailed)):
+        elif isinstance(event, on.EngineRefused):
             record.add(Decision(now, "failover"))
 
     def _note_command(self, record: RequestRecord, command: on.Command, now: float) -> None:

@@ -1,4 +1,7 @@
-"""`live_bridge replay`: run the events of a node's event log through the scheduler again and compare the commands bit for bit."""
+"""`live_bridge replay`: run the events of a node's event log through the scheduler again and compare the commands bit for bit.
+
+A log that was written under other rules is only read.
+"""
 
 import argparse
 import math
@@ -6,6 +9,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
@@ -26,9 +30,17 @@ from live_bridge.scheduler.demand_refunds import (
 from live_bridge.scheduler.duels import Duels
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
-from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
+from live_bridge.scheduler.events import LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
 from live_bridge.scheduler.hosting import Hosting
-from live_bridge.scheduler.migrations import MIGRATIONS, STATE_REVISION
+from live_bridge.scheduler.log_format import (
+    FORMAT,
+    RULES_REVISION,
+    as_todays_event,
+    fields_in,
+    not_an_event,
+    read_lines,
+    todays_fields,
+)
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of, standby_for
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
@@ -38,13 +50,11 @@ from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTabl
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.policy import LoadedPolicy
-from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, OPEN_POLICY
 from wwwserve.market.autoscaler.state import FleetState
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.tables import World
 
-FORMAT = 9
 STATE = (
     *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
     *(OwnEngine, OwnEngines, Placement, Autoscaler, LimitsConfigured, FleetState),
@@ -65,9 +75,9 @@ def header(scheduler: Scheduler, policy: str, decision_interval_s: float, seed: 
     """Return the header of an event log: the state of the scheduler, and that of its policy before the latest query."""
     return {
         "format": FORMAT,
-        "state_revision": STATE_REVISION,
+        "rules_revision": RULES_REVISION,
+        "fields": todays_fields(),
         "policy": policy,
-        "standby": OPEN_POLICY,
         "decision_interval_s": decision_interval_s,
         "seed": seed,
         "state": dump((scheduler, asked)),
@@ -115,7 +125,7 @@ def dump(root: object) -> list[Any]:
 
 
 def load(dumped: list[Any], classes: tuple[type, ...]) -> Any:
-    """Restore the root of `dump`. Only `classes` are created, unlike by pickle; an object of another one becomes a Record."""
+    """Restore the root of `dump`. Only `classes` are created, unlike by pickle; any other object becomes a Record or a tuple."""
     kinds: dict[str, Any] = {kind.__name__: kind for kind in (list, dict, tuple, deque, *classes)}
     made: dict[int, Any] = {}
 
@@ -129,7 +139,7 @@ def load(dumped: list[Any], classes: tuple[type, ...]) -> Any:
 
     def make(number: int) -> Any:
         name, content = dumped[number]
-        kind = kinds.get(name, Record)
+        kind = kinds.get(name, Record if isinstance(content, dict) else tuple)
         if name == "ndarray":
             dtype, shape, raw = content
             return made.setdefault(number, np.frombuffer(bytes.fromhex(raw), dtype).reshape(shape))
@@ -158,7 +168,6 @@ class PolicyReplayer:
         """
         self._as_then = name, head["decision_interval_s"], head["seed"]
         self._recorded = head.get("policy_version", {})
-        self._standby_name = head.get("standby", FORMER_OPEN_POLICY)
         self._loads, state = asked
         self._policy = self._load(scheduler)
         self._chosen: list[Any] | None = None
@@ -187,7 +196,7 @@ class PolicyReplayer:
             self._policy.policy.reset(self._as_then[1])
         handed_over = [engine.index for engine in scheduler.engines if engine.node.handed_over]
         if handed_over and self._standby is None:
-            self._standby = standby_for(self._policy, scheduler.config.terms, self._standby_name)
+            self._standby = standby_for(self._policy, scheduler.config.terms)
         action, _, others = ask(player_of(self._policy, scheduler.seen, self._standby, handed_over), *scheduler.seen)
         self._chosen = None if action is None else [*action, *others]
 
@@ -199,32 +208,33 @@ class PolicyReplayer:
         return f"the policy chose {action}, now {self._chosen or 'nothing'}{ran}"
 
 
+def _why_not_replayed(head: Any, source: str) -> str | None:
+    """Return None for a log of today's rules; raise UserError for what is no event log."""
+    fields_in(head, source)
+    if head.get("rules_revision") == RULES_REVISION:
+        return None
+    return f"wwwserve {head.get('versions', {}).get('wwwserve', 'unknown')} wrote it under other rules; replay it with that release"
+
+
 def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> ReplayResult:
     """Run the events of a log through the scheduler in its header, and compare the commands.
 
     lines    first the header, then [market s, event, commands]
     policy   also repeat the policy's queries: its decisions must be the same
-    errors   UserError, ConfigError
+    errors   UserError, also for a log of other rules; ConfigError
     """
-    head = next(lines, None)
-    if not isinstance(head, dict) or head.get("format") != FORMAT:
-        found = head.get("format") if isinstance(head, dict) else None
-        raise UserError(f"{source}: must be an event log of format {FORMAT}, got {found}; replay it with the version that wrote it")
-    revision = head.get("state_revision", 0)
-    if not isinstance(revision, int) or not 0 <= revision <= STATE_REVISION:
-        rule = f"state_revision must be between 0 and {STATE_REVISION}, got {revision!r}"
-        raise UserError(f"{source}: {rule}; replay it with the version that wrote it")
+    head: Any = next(lines, None)
+    if reason := _why_not_replayed(head, source):
+        raise UserError(f"{source}: {reason}")
     scheduler, asked = load(head["state"], STATE)
-    for step in range(revision + 1, STATE_REVISION + 1):
-        MIGRATIONS[step](scheduler)
     witness = PolicyReplayer(policy, head, scheduler, asked) if policy else None
     events = decisions = 0
-    for number, line in enumerate(lines, 2):
+    for number, now, name, values, commands in read_lines(head, lines, source):
         try:
-            now, (name, *fields), commands = line
-            event, found = (MESSAGES.get(name) or EVENTS[name])(*fields), None
-        except (KeyError, TypeError, ValueError) as error:
-            raise UserError(f"{source}: line {number} is not an event ({error!r}); replay ends there") from None
+            event = as_todays_event(name, values)
+        except (KeyError, TypeError) as error:
+            raise not_an_event(source, number, error) from None
+        found = None
         with suppress(*([Exception] if commands is None else [])):  # the node failed here, too
             found = [to_json(command) for command in scheduler.handle(event, now)]
         if found != commands:
@@ -256,7 +266,12 @@ def run(args: argparse.Namespace) -> int:
         raise UserError(f"{args.event_log}: does not exist; a node writes event_log.jsonl into its data folder")
     if getattr(args, "payment", None):
         load_payment_rule(args.payment)
-    result = replay(read(args.event_log), str(args.event_log), args.policy)
+    lines, source = read(args.event_log), str(args.event_log)
+    head = next(lines, None)
+    if reason := _why_not_replayed(head, source):
+        sys.stdout.write(f"{source}: {sum(1 for _ in read_lines(head, lines, source))} events read, and not replayed: {reason}\n")
+        return 0
+    result = replay(chain([head], lines), source, args.policy)
     if result.different:
         sys.stdout.write(f"{args.event_log}: differs after {result.events} events: {result.different}\n")
         return 1

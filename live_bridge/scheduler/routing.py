@@ -83,7 +83,7 @@ class MarketRouter:
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
         prompt, output = min(record.prompt_tokens, largest), min(record.forecast_tokens, largest)
         is_first = not (node.tier_rate[tier] or node.tier_arrivals[tier])
-        if is_first and self.autoscaler.limits.starts_warm:  # what was learned before a restart replaces the first guess
+        if is_first:  # what was learned before a restart replaces the first guess
             node.tier_output[tier] = float(output)
         provider.record_arrival(node, prompt, output, tier)
         if not is_received:

@@ -3,9 +3,7 @@
 import math
 import operator
 import string
-from collections import Counter
 from collections.abc import Container, Sequence
-from functools import cached_property
 from itertools import pairwise, takewhile
 from typing import Any
 
@@ -119,10 +117,9 @@ class EngineLoadEstimate:
     def progress(self, span_s: float, generated: dict[int, int]) -> None:
         """Advance by `span_s` (market s): use counted tokens where they are known, else the profile's rate."""
         tokens = span_s / decode_s(self.profile, max(self.record.running, 1), self.record.kv_tokens)
-        overrun = _MAX_OVERRUN if self._world.terms[0].payment_rule else 1.0  # the event logs of older markets must replay
         for r in self.running:
             request = self._world.request[r]
-            longest = max(overrun * request.forecast_tokens - 1.0, 0.0)
+            longest = max(_MAX_OVERRUN * request.forecast_tokens - 1.0, 0.0)
             request.generated = generated.get(r, min(request.generated + tokens, longest))
         self.refresh()
 
@@ -326,11 +323,7 @@ class FairQueue:
         self._now = 0.0  # the highest tag that was served
         self._used: dict[str, float] = {}  # virtual time at which a key has used all that it has asked for
         self._expected: dict[int, tuple[str, float]] = {}  # key and expected tokens, by request slot
-
-    @cached_property
-    def open_requests(self) -> dict[str, int]:
-        """By key. It is derived once, since the state in earlier event logs lacks it."""
-        return dict(Counter(key for key, _ in self._expected.values()))
+        self.open_requests: dict[str, int] = {}  # by key
 
     def key_and_tokens(self, r: int) -> tuple[str, float]:
         return self._expected[r]
@@ -395,7 +388,7 @@ def order_deferred(w: World, shares: Sequence[FairQueue], deferred_shares: Seque
 def push_fairly(w: Any, r: int, tags: dict[int, float]) -> None:
     """Put a request into the queue before the first one of its tier that has a higher tag."""
     node, record = w.node[SELF], w.request[r]
-    previous = last_before(node, record.tier, 0) if node.admission else NONE  # the event logs of earlier releases must replay
+    previous = last_before(node, record.tier, 0)
     following = node.queue_head if previous == NONE else w.request[previous].next
     last = last_before(node, record.tier, 1)
     while previous != last and tags.get(following, 0.0) <= tags[r]:

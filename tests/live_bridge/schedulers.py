@@ -3,6 +3,7 @@
 import atexit
 from collections.abc import Callable, Sequence
 from dataclasses import MISSING, fields, replace
+from functools import cache
 from types import SimpleNamespace
 from typing import Any, get_args
 from unittest.mock import AsyncMock, Mock
@@ -17,8 +18,9 @@ from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided
+from live_bridge.scheduler.requests import SchedulerConfig
 from live_bridge.scheduler.runner import SchedulerRunner
-from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import OWN_MODEL
 from live_bridge.trade.books import Books
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
@@ -45,6 +47,9 @@ def limits(settings=None, **changes):
     return replace(limits_for(node_settings(None, settings or {})), **changes)
 
 
+_router_limits = cache(limits)
+
+
 def config(terms: MarketConfig = TERMS, profile: EngineProfile = PROFILE, **changes: Any) -> SchedulerConfig:
     return SchedulerConfig("me", terms, profile, SLO_S, 987654321, 1)._replace(**changes)
 
@@ -61,9 +66,9 @@ def introduce(peers: Sequence[str]) -> list[Event]:
 
 
 def scheduler(*, peers: Sequence[str] = PEERS, policy: Policy | None = SOMETIMES, **changes: Any) -> Scheduler:
-    """A provider that knows `peers` and follows `policy` (None: the paper's rules)."""
+    """A node with a router's limits that knows `peers` and follows `policy` (None: the paper's rules)."""
     made = Scheduler(config(**changes))
-    for event in (*introduce(peers), *([PolicyDecided(*policy)] if policy else [])):
+    for event in (_router_limits(), *introduce(peers), *([PolicyDecided(*policy)] if policy else [])):
         made.handle(event, 0.0)
     return made
 

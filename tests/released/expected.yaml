@@ -1,4 +1,5 @@
 # What must come out of each release's data. tests/test_released.py has one test for each kind of entry.
+#   logs         event log: its number of events
 #   commands     arguments of live_bridge: parts of its output
 #   balances     data folder: by account, its free and unbonding, staked and escrowed credits
 #   statements   data folder: totals of the statement's columns
@@ -10,15 +11,16 @@
 #   restarts     arguments of `live_bridge serve`: by model, the node that answers
 #   slow         the entries that only `make test-slow` runs
 0.1.0:
-  commands:
-    replay node/event_log.jsonl: [the same commands]
+  logs:
+    node/event_log.jsonl: 386
   evaluations:
     env=scenario.yaml policies=[run/kept,paper]: []
   served:
     --config=node.yaml --data-dir=new --policy=run/kept:
 0.2.0:
+  logs:
+    node/event_log.jsonl: 103
   commands:
-    replay node/event_log.jsonl: [103 events, the same commands]
     ledger audit node/ledger.sqlite: &audit_2 [46 entries, 2040.000000 credits, 5971a49f]
     ledger audit backup/ledger.sqlite: *audit_2
   runs:
@@ -30,10 +32,11 @@
     --engine=fake --data-dir=backup --policy=run/kept:
   slow: [run, --engine=fake --data-dir=backup --policy=run/kept]
 0.3.0:
+  logs:
+    founder/event_log.jsonl: 91
+    member/event_log.jsonl: 76
   commands:
     ledger audit founder/ledger.sqlite: [31 entries, 2040.000000 credits, 18c72ea3]
-    replay founder/event_log.jsonl --policy=./ppo_general: ["91 events, the same commands, 3 policy queries"]
-    replay member/event_log.jsonl --policy=./ppo_general: ["76 events, the same commands, 2 policy queries"]
   balances:
     founder: {9662f0ec: [973.912, 42.088, 0], 0bf3394c: [1005.504, 18.496, 0]}
   quotes: {run/kept: 2.6607, remembers: 1.6520, ppo_general: 6.7262}
@@ -46,9 +49,10 @@
     --engine=fake --policy=./remembers:
   slow: [run, --engine=fake --policy=run/kept]
 0.4.0:
+  logs:
+    node/event_log.jsonl: 275
   commands:
     ledger audit node/ledger.sqlite: ["17 entries, 1 accounts, 1020.000000 credits", 0 open holds, 06d71a83]
-    replay node/event_log.jsonl --policy=./ppo_fleet: ["275 events, the same commands, 3 policy queries"]
   balances:
     node: {ee28da4c: [764, 256, 0]}
   logits: {run/kept: [95, 4.220, -1.834], ppo_elastic: [95, 159.145, 119.460], ppo_fleet: [95, 176.937, 178.011]}
@@ -60,12 +64,13 @@
       - {slo_attainment: [0.97, .inf], gpu_cost: [0, 0.6]}
       - {slo_attainment: [0.97, .inf], gpu_cost: [0, 0.6]}
 0.5.0:
+  logs:
+    founder/event_log.jsonl: 354
+    member/event_log.jsonl: 230
+    node/event_log.jsonl: 4270
   commands:
     ledger audit founder/ledger.sqlite: ["34 entries, 2 accounts, 100040.0", 989b1e2c]
     ledger audit node/ledger.sqlite: ["12 entries, 1 accounts, 1020.0", 8ed3c1b2]
-    replay founder/event_log.jsonl --policy=./ppo_selfish: ["354 events, the same commands, 6 policy queries"]
-    replay member/event_log.jsonl --policy=./ppo_selfish: ["230 events, the same commands, 4 policy queries"]
-    replay node/event_log.jsonl --policy=./ppo_fleet_v2: ["4270 events, the same commands, 71 policy queries"]
   logits: {run/kept: [95, 3.712, 2.848], ppo_selfish: [95, 144.840, -8.212], ppo_fleet_v2: [115, 94.466, -317.880]}
   runs:
     run: {steps: 9000, first: [6144, .inf], last: [9216, 9216]}
@@ -76,12 +81,13 @@
       - {slo_attainment: [0.98, .inf], gpu_cost: [0, 0.35]}
   slow: [run]
 0.6.0:
+  logs:
+    founder/event_log.jsonl: 263
+    member/event_log.jsonl: 250
   commands:
     ledger audit founder/ledger.sqlite: &audit_6 ["55 entries, 2 accounts, 100040.0", fd2a359c]
     ledger audit backup/ledger.sqlite: *audit_6
     ledger audit amended/ledger.sqlite: ["4 entries, 1 accounts, 1020.0", bec3e928]
-    replay founder/event_log.jsonl --policy=./ppo_provider: ["263 events, the same commands, 5 policy queries"]
-    replay member/event_log.jsonl --policy=./ppo_provider: ["250 events, the same commands, 5 policy queries"]
   statements:
     founder: &statement_6 {sold: 3, bought: 6, earned: 0.01106, spent: 0.2224, transfers: -7}
     backup: *statement_6
@@ -96,15 +102,16 @@
     market=open env=waves first_seed=1000000 policies=[./ppo_provider,run/kept]:
       - {slo_attainment: [0.97, .inf], gpu_cost: [0, 0.58], price: [0.35, 0.65]}
 0.7.0:
+  logs:
+    founder/event_log.jsonl: 343
+    member/event_log.jsonl: 274
+    priced/event_log.jsonl: 31
+    one_engine/event_log.jsonl: 4373
+    three_engines/event_log.jsonl: 6338
+    default_limits/event_log.jsonl: 4040
   commands:
     ledger audit founder/ledger.sqlite: ["31 entries, 2 accounts, 100040.0", bd93a08d]
     ledger audit priced/ledger.sqlite: ["5 entries, 1 accounts, 50020.0", 2159c079]
-    replay founder/event_log.jsonl --policy=./ppo_provider_v2: ["343 events, the same commands, 16 policy queries"]
-    replay member/event_log.jsonl --policy=./ppo_provider_v2: ["274 events, the same commands, 15 policy queries"]
-    replay priced/event_log.jsonl --policy=./run/kept/provider_1: ["31 events, the same commands, 5 policy queries"]
-    replay one_engine/event_log.jsonl --policy=./ppo_provider_v2: ["4373 events, the same commands, 85 policy queries"]
-    replay three_engines/event_log.jsonl --policy=./ppo_provider_v2: ["6338 events, the same commands, 87 policy queries"]
-    replay default_limits/event_log.jsonl --policy=./ppo_provider_v2: ["4040 events, the same commands, 83 policy queries"]
   statements:
     founder: {sold: 2, bought: 3, earned: 0, spent: 0.0658, transfers: 0}
   logits:
@@ -119,13 +126,14 @@
     --config=priced.yaml: {l4_qwen3_4b: 2e963ca0}
   slow: [run/checkpoint_768.pt]
 0.8.0:
+  logs:
+    keeper/event_log.jsonl: 3932
+    member/event_log.jsonl: 2599
+    seller/event_log.jsonl: 2962
+    restarted.jsonl: 533
+    priced/event_log.jsonl: 34
   commands:
     ledger audit backup/ledger.sqlite: ["280 entries, 3 accounts, 130060.0", 5a2c0172]
-    replay keeper/event_log.jsonl --policy=./ppo_provider_v3: ["3932 events, the same commands, 53 policy queries"]
-    replay member/event_log.jsonl --policy=./ppo_provider_v3: ["2599 events, the same commands, 52 policy queries"]
-    replay seller/event_log.jsonl --policy=./ppo_provider_v3: ["2962 events, the same commands, 21 policy queries"]
-    replay restarted.jsonl --policy=./ppo_provider_v3: ["533 events, the same commands, 8 policy queries"]
-    replay priced/event_log.jsonl --policy=./heads_run/kept: ["34 events, the same commands, 5 policy queries"]
   logits: {csv_run/kept: [106, 1.963, 1.009], provider_run/kept: [106, 204.540, 37.884], ppo_provider_v3: [106, 195.422, 58.360]}
   runs:
     csv_run: {steps: 2048, first: [1024, .inf], last: [2048, .inf]}
@@ -135,29 +143,34 @@
     --config=priced.yaml: {l4_qwen3_4b: 7afa8be5}
   slow: [heads_run]
 0.9.0:
+  logs:
+    keeper/event_log.jsonl: 2377
+    member/event_log.jsonl: 2795
+    alone/event_log.jsonl: 31
   commands:
     ledger audit keeper/ledger.sqlite: &audit_9 ["237 entries, 3 accounts, 150060.0", "settlements: 3, 420.5", dae4ad5a]
     ledger audit backup/ledger.sqlite: *audit_9
     ledger audit alone/ledger.sqlite: [5 entries, 068399df]
     ledger settle --data-dir=keeper: &debts_9 [at 320 credits, 401.206637 1.25, 178.293363 0.56, invoice 1, Zürich 3]
     ledger settle --data-dir=backup: *debts_9
-    replay keeper/event_log.jsonl --policy=./ppo_provider_v4: ["2377 events, the same commands, 39 policy queries"]
-    replay member/event_log.jsonl --policy=./finetune_run/kept: ["2795 events, the same commands, 37 policy queries"]
-    replay alone/event_log.jsonl --policy=./ppo_provider_v4: ["31 events, the same commands, 5 policy queries"]
   statements: {keeper: {sold: 0, bought: 26}, backup: {sold: 0, bought: 26}}
   logits: {ppo_provider_v4: [106, 1670.874, -29576.725], finetune_run/kept: [106, 185.277, -30.058]}
   evaluations:
     env=own.yaml market=terms.yaml policies=[finetune_run/kept]: []
 0.10.0:
+  logs:
+    keeper/event_log.jsonl: 867
+    heir/event_log.jsonl: 749
+    hidden/event_log.jsonl: 666
   commands:
     ledger audit keeper/ledger.sqlite: &audit_10
       ["92 entries, 3 accounts, 120060.000000", 1 open holds, head 23cee2a1, "trades: 12, 5.135600"]
     ledger audit heir/ledger.sqlite: *audit_10
     ledger audit backup/ledger.sqlite: *audit_10
-    replay keeper/event_log.jsonl: ["867 events, the same commands"]
-    replay heir/event_log.jsonl --policy=./lengths_run/kept: ["749 events, the same commands, 11 policy queries"]
-    replay hidden/event_log.jsonl: ["666 events, the same commands"]
 0.11.0:
+  logs:
+    heir/event_log.jsonl: 2860
+    leaver/event_log.jsonl: 1807
   commands:
     ledger audit keeper: &audit_11 ["88 entries, 4 accounts, 200080.0", e5b7fee4]
     ledger audit hidden: *audit_11
@@ -167,16 +180,15 @@
     statement --data-dir=hidden: ["owed by heir (0c9e8633): 1.6", "owed to heir (0c9e8633): 0.5"]
     statement --data-dir=mover/network-9e49c0a1-4sy7azwz: [" 16 ", " 13.2"]
     members leave --data-dir=leaver: [it owes hidden (ea18186e) 13.2]
-    replay heir/event_log.jsonl: ["2860 events, the same commands"]
-    replay leaver/event_log.jsonl --policy=ppo_provider_v4: [1807 events, 29 policy queries]
   restarts:
     --config=leaver.yaml: {a100_qwen3_8b: 48cb89fc}
 0.12.0:
+  logs:
+    router/event_log.jsonl: 725
+    learner/event_log.jsonl: 654
   commands:
     ledger audit router: &audit_12 ["41 entries, 3 accounts, 150060.000000", head 13027ff2]
     ledger audit learner: *audit_12
-    replay router/event_log.jsonl --policy=ppo_router: ["725 events, the same commands, 11 policy queries"]
-    replay learner/event_log.jsonl --policy=./kept: ["654 events, the same commands, 10 policy queries"]
   statements:
     router: {sold: 12, bought: 0, earned: 0.83704, spent: 0}
     learner: {sold: 0, bought: 12, earned: 0, spent: 1.080501}
@@ -185,60 +197,65 @@
   logits: {kept: [106, 1445.031, -27118.245]}
   quotes: {kept: 1.5584}
 0.13.0:
+  logs:
+    node/event_log.jsonl: 1082
+    logs/busy/event_log.1.jsonl: 637
+    logs/busy/event_log.2.jsonl: 551
+    logs/busy/event_log.jsonl: 345
+    logs/home/event_log.1.jsonl: 533
+    logs/home/event_log.2.jsonl: 582
   commands:
     ledger audit node: [52 entries, 50020.000000 credits, head bea7e9a0]
-    replay node/event_log.jsonl --policy=./kept+formula: ["1082 events, the same commands, 20 policy queries"]
-    replay logs/busy/event_log.1.jsonl --policy=./kept: ["637 events, the same commands, 5 policy queries"]
-    replay logs/busy/event_log.2.jsonl --policy=./kept: ["551 events, the same commands, 3 policy queries"]
-    replay logs/busy/event_log.jsonl --policy=./kept: ["345 events, the same commands, 3 policy queries"]
-    replay logs/home/event_log.1.jsonl --policy=ppo_router:x-0-x: ["533 events, the same commands, 6 policy queries"]
-    replay logs/home/event_log.2.jsonl --policy=ppo_router:x-0-x: ["582 events, the same commands, 5 policy queries"]
   logits: {kept: [106, 1445.667, -27118.687]}
   quotes: {kept: 5.4238}
 0.14.0:
+  logs:
+    node/event_log.jsonl: 1605
+    logs/node/event_log.2.jsonl: 1543
+    logs/node/event_log.3.jsonl: 1734
+    logs/node/event_log.4.jsonl: 2752
+    logs/pair/event_log.2.jsonl: 1728
+    logs/pair/event_log.5.jsonl: 3475
+    logs/pair/event_log.jsonl: 1975
+    logs/refused.jsonl: 271
   commands:
     ledger audit node: [780 entries, 60040.000000 credits, head 47da8ae1]
-    replay node/event_log.jsonl --policy=./kept: ["1605 events, the same commands, 12 policy queries"]
-    replay logs/node/event_log.2.jsonl --policy=./kept: ["1543 events, the same commands, 25 policy queries"]
-    replay logs/node/event_log.3.jsonl --policy=./kept: ["1734 events, the same commands, 30 policy queries"]
-    replay logs/node/event_log.4.jsonl --policy=./kept: ["2752 events, the same commands, 7 policy queries"]
-    replay logs/pair/event_log.2.jsonl --policy=./kept: ["1728 events, the same commands, 21 policy queries"]
-    replay logs/pair/event_log.5.jsonl --policy=./kept: ["3475 events, the same commands, 6 policy queries"]
-    replay logs/pair/event_log.jsonl --policy=./kept: ["1975 events, the same commands, 10 policy queries"]
-    replay logs/refused.jsonl --policy=./kept: ["271 events, the same commands, 5 policy queries"]
   logits: {kept: [106, 59.778, -40.607]}
 0.15.0:
+  logs:
+    node/event_log.1.jsonl: 1650
+    node/event_log.2.jsonl: 1402
+    node/event_log.3.jsonl: 1480
+    node/event_log.4.jsonl: 2228
+    logs/seller.jsonl: 1535
+    logs/grown.jsonl: 1071
   commands:
     ledger audit node: [1135 entries, 100040.000000 credits, head bd8fd5fc]
-    replay node/event_log.1.jsonl --policy=./lifted: ["1650 events, the same commands, 22 policy queries"]
-    replay node/event_log.2.jsonl --policy=./lifted: ["1402 events, the same commands, 15 policy queries"]
-    replay node/event_log.3.jsonl --policy=./lifted: ["1480 events, the same commands, 16 policy queries"]
-    replay node/event_log.4.jsonl --policy=./lifted: ["2228 events, the same commands, 36 policy queries"]
-    replay logs/seller.jsonl --policy=./values: ["1535 events, the same commands, 16 policy queries"]
-    replay logs/grown.jsonl --policy=./dqn: ["1071 events, the same commands, 16 policy queries"]
   served:
     --engine=fake --policy=./dqn market=open:
 0.16.0:
+  logs:
+    node/event_log.1.jsonl: 889
+    node/event_log.2.jsonl: 253
+    logs/seller.jsonl: 729
+    logs/fixed.jsonl: 737
+    fleet/event_log.1.jsonl: 337
+    fleet/event_log.jsonl: 124
+    router/event_log.jsonl: 128
   commands:
     ledger audit node: [183 entries, 150060.000000 credits, head c27b7802]
-    replay node/event_log.1.jsonl --policy=ppo_provider_v4: ["889 events, the same commands, 9 policy queries"]
-    replay node/event_log.2.jsonl --policy=ppo_provider_v4: ["253 events, the same commands, 3 policy queries"]
-    replay logs/seller.jsonl --policy=constant:4-1-4-3: ["729 events, the same commands, 8 policy queries"]
-    replay logs/fixed.jsonl --policy=ppo_provider_v4: ["737 events, the same commands, 10 policy queries"]
-    replay fleet/event_log.1.jsonl --policy=ppo_fleet_v2: ["337 events, the same commands, 16 policy queries"]
-    replay fleet/event_log.jsonl --policy=ppo_fleet_v2: ["124 events, the same commands, 7 policy queries"]
-    replay router/event_log.jsonl --policy=ppo_general: ["128 events, the same commands, 4 policy queries"]
   logits: {runs/auto/e48706db5f3a/ppo_wwwserve: [106, 10.120, -8.548]}
   runs:
     runs/auto/d2585cabaae8: {steps: 49152, first: [36864, 49152], last: [49152, 49152], settings: {agents.learning_rate: 0.004}}
     runs/auto/e48706db5f3a: {steps: 61440, first: [49152, 61440], last: [61440, 61440]}
 0.17.0:
+  logs:
+    ann/event_log.jsonl: 2791
+    bob/event_log.jsonl: 1975
   commands:
     ledger audit ann: [53 entries, 100040.000000 credits, head 042c2616]
     ledger audit bob: [52 entries, head 264a4848]
     ledger audit backup: [51 entries, head 3a819fd0]
-    replay ann/event_log.jsonl --policy=./ppo_waves: ["2791 events, the same commands, 44 policy queries"]
-    replay bob/event_log.jsonl --policy=ppo_provider_v4: ["1975 events, the same commands, 38 policy queries"]
   statements:
     bob: {earned: 0.403, spent: 0.008495}
   logits: {ppo_waves: [106, 231.991, -127.543], runs/auto/e48706db5f3a/ppo_wwwserve: [106, 9.429, -0.576]}
@@ -252,13 +269,14 @@
     runs/fleet: {steps: 960, first: [640, 960], last: [960, 960]}
     runs/teacher: {steps: 1920, first: [1280, 1920], last: [1920, .inf]}
 0.18.0:
+  logs:
+    ann/event_log.1.jsonl: 5676
+    ann/event_log.2.jsonl: 1137
+    ann/event_log.jsonl: 1067
+    bob/event_log.jsonl: 5116
   commands:
     ledger audit ann: [145 entries, 60040.000000 credits, head 7dfc74b6]
     ledger audit bob: [112 entries, head 003a5266]
-    replay ann/event_log.1.jsonl --policy=./ppo_node: ["5676 events, the same commands, 92 policy queries"]
-    replay ann/event_log.2.jsonl --policy=./ppo_node: ["1137 events, the same commands, 19 policy queries"]
-    replay ann/event_log.jsonl --policy=./ppo_node: ["1067 events, the same commands, 19 policy queries"]
-    replay bob/event_log.jsonl --policy=./ppo_node: ["5116 events, the same commands, 91 policy queries"]
   statements:
     ann: {bought: 10, spent: 0.022725, sold: 5, earned: 0.006353}
   logits: {ppo_node: [106, 211.908, -25.596]}

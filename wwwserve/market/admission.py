@@ -171,12 +171,11 @@ def delay_s(world: Tables, host: int, request: Request, now: float) -> float:
     It waits only while the engine is full, and no longer than the pace asks. A simulated provider reads its engine's state.
     A node only estimates that state, so its measurements have to confirm it.
     """
-    node, engine, profile = world.node[host], world.engine[host], world.profile[host]
+    node, profile = world.node[host], world.profile[host]
     if up_to(node.tier_running, TIERS - 1) == 0:
         return 0.0
     paced_s = _paced_delay_s(world, host, request, now)
-    is_earlier_release = engine.observed == 1 and node.needs_evidence == 0  # its event logs must replay
-    if _outranks_batch(node, request) and not is_earlier_release:
+    if _outranks_batch(node, request):
         return 0.0
     if node.needs_evidence == 0:
         return paced_s

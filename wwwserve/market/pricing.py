@@ -81,7 +81,7 @@ def is_bound_by_make_or_buy(node: Provider) -> bool:
 
 @jit
 def has_expensive_peers(node: Provider) -> bool:
-    """Whether gossip shows high prices to a buyer that judges neither asks nor bills, as in event logs up to 0.15.0."""
+    """Whether gossip shows high prices to a buyer that judges neither asks nor bills."""
     if node.checks_prices == 1 or is_bound_by_make_or_buy(node):
         return False
     return node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP

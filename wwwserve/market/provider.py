@@ -136,8 +136,8 @@ class Admission:
     paced_answers: int  # in that average
     busy_at: int  # a real engine has refused to hold this many requests; 0 = it has not
     # see saturation.py
-    needs_evidence: int  # 1: its engine's record is an estimate; 0 in the simulator, and in event logs up to 0.7.0
-    ignores_outliers: int  # 1: rare long answers do not set the pace; 0 in the simulator, and in event logs up to 0.8.0
+    needs_evidence: int  # 1: its engine's record is an estimate; 0 in the simulator
+    ignores_outliers: int  # 1: rare long answers do not set the pace; 0 in the simulator
     unread_tokens: int  # of prompts that wait for their prefill in the engine
     read_tokens: float  # of recent prefills; fades
     lag_s: float  # by which the streams are behind their objectives

@@ -13,13 +13,12 @@ import numpy as np
 import orjson
 
 from live_bridge.config import DESCRIPTION_FILE
+from live_bridge.errors import UserError
 from live_bridge.scheduler import replay
-from live_bridge.scheduler.events import EVENTS
-from live_bridge.scheduler.state_machine import SchedulerConfig
+from live_bridge.scheduler.log_format import Fields, as_todays_event, by_name, fields_in
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.profile import EngineProfile
 from wwwserve.plan.fleet import Engine, Fleet, described_engine, objectives_of, placeholder_url, profile_of
 from wwwserve.plan.history import MAX_TOKENS, MINUTE_S, NODE, REQUEST, History, Requests, choose_model, in_order
 
@@ -28,9 +27,8 @@ _WANTED = tuple(f'["{name}",'.encode() for name in ("RequestArrived", "RequestFi
 _RUNS_AFTER = {"StartEngine": True, "EngineStarted": True, "ReleaseEngine": False, "EngineStopped": False}
 """Commands and events that say whether an engine costs money."""
 _SWITCH = re.compile(rf'\["({"|".join(_RUNS_AFTER)})",(\d+)'.encode())
+_OBJECTIVES = ("slo_s", "ttft_s", "tpot_s")
 _COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens", "session", "shared_tokens", "latency_s", "tier")
-_TUPLES = [kind for kind in replay.STATE if issubclass(kind, tuple)]
-"""A log stores these without field names, so they load only as their own classes."""
 
 
 class _Reader:
@@ -40,10 +38,11 @@ class _Reader:
         self.columns: dict[str, array[Any]] = {name: array("d" if name.endswith("_s") else "q") for name in (*_COLUMNS, "engines")}
         self.engine_sets: dict[tuple[int, ...], int] = {}  # that can run a request, numbered
         self.counts = Counter[str]()
-        self.config: Any = None
+        self.config: dict[str, Any] = {}  # the fields of SchedulerConfig
         self.profiles: dict[int, dict[str, Any]] = {}
         self.configured: dict[int, Any] = {}
         self._switches: dict[int, list[tuple[float, bool]]] = defaultdict(list)  # by engine: when, and whether it then runs
+        self._fields: Fields = {}
         self._open: dict[str, int] = {}
         self._offset_s = self._now_s = 0.0
 
@@ -54,29 +53,30 @@ class _Reader:
                     return
                 try:
                     if number == 1:
-                        self._begin(orjson.loads(line))
+                        self._begin(orjson.loads(line), str(path))
                         continue
                     for name, engine in _SWITCH.findall(line):
                         self._now_s = orjson.loads(line)[0]
                         self._switches[int(engine)].append((self._offset_s + self._now_s, _RUNS_AFTER[name.decode()]))
                     if line.startswith(_WANTED, line.find(b",") + 1):
-                        self._now_s, event, _ = orjson.loads(line)
-                        self._take(event[0], EVENTS[event[0]](*event[1:]))
-                except ValueError, TypeError, LookupError, AttributeError, OverflowError:
+                        self._now_s, (kind, *values), _ = orjson.loads(line)
+                        self._take(kind, as_todays_event(kind, by_name(self._fields[kind], values)))
+                except UserError, ValueError, TypeError, LookupError, AttributeError, OverflowError:
                     raise ConfigError(f"{path}: line {number} is damaged; remove that line, or move the file away") from None
         advance(path.stat().st_size)
 
-    def _begin(self, header: dict[str, Any]) -> None:
-        scheduler = replay.load(header["state"], (SchedulerConfig, EngineProfile, *_TUPLES))[0]
-        config = SchedulerConfig(*scheduler.config)  # with the defaults of fields that older releases lack
-        if self.config is None or config.incarnation != self.config.incarnation:
+    def _begin(self, header: dict[str, Any], source: str) -> None:
+        self._fields = fields_in(header, source)
+        scheduler = replay.load(header["state"], ())[0]
+        config = dict.fromkeys(_OBJECTIVES, (0.0,) * len(TIER_NAMES)) | by_name(self._fields["SchedulerConfig"], scheduler.config)
+        if config["incarnation"] != self.config.get("incarnation"):
             self.counts["runs"] += 1
             self._offset_s += self._now_s
             self._now_s = 0.0
             self._open.clear()
             for switches in self._switches.values():
                 switches.append((self._offset_s, True))  # until the new run finds it stopped
-            first = vars(config.profile) | {"corrections": None}
+            first = vars(config["profile"]) | {"corrections": None}
             count = len(getattr(scheduler, "engines", [0]))
             self.profiles = dict.fromkeys(range(count), first)  # until EngineAdded, which a deleted file may have held
             self.configured = {}
@@ -176,10 +176,7 @@ def _inferred(folder: Path, log: _Reader) -> tuple[dict[int, Engine], dict[int, 
         )
         models[index] = told.models if told else []
     note = "An older node has written this folder, without its settings: the mean price is taken as 1. --config names its YAML."
-    settings = {
-        key: {tier: value or None for tier, value in zip(TIER_NAMES, getattr(log.config, key), strict=True)}
-        for key in ("slo_s", "ttft_s", "tpot_s")
-    }
+    settings = {key: {tier: value or None for tier, value in zip(TIER_NAMES, log.config[key], strict=True)} for key in _OBJECTIVES}
     return engines, models, settings, [note]
 
 
@@ -188,7 +185,7 @@ def read(folder: Path, model: str | None) -> tuple[History, Fleet]:
     with progress_bar("reading", sum(path.stat().st_size for path in logs)) as advance:
         for path in logs:
             log.read(path, advance)
-    if log.config is None:
+    if not log.config:
         raise ConfigError(f"{logs[-1]}: line 1 is incomplete; let the node run for longer")
     engines, models, settings, notes = _described(folder) if (folder / DESCRIPTION_FILE).exists() else _inferred(folder, log)
     serving = {name: {index for index in engines if name in models[index]} for names in models.values() for name in names}
@@ -198,7 +195,7 @@ def read(folder: Path, model: str | None) -> tuple[History, Fleet]:
     own = serving[model] | {index for index in engines if not models[index]} if model else set(engines)
     fleet = Fleet(
         [engine for index, engine in engines.items() if index in own],
-        objectives_of(log.config.slo_s, log.config.ttft_s, log.config.tpot_s),
+        objectives_of(*(log.config[key] for key in _OBJECTIVES)),
         settings,
         [engine.entry for index, engine in engines.items() if index not in own],
         notes,

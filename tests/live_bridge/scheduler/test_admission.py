@@ -11,7 +11,8 @@ import pytest
 from live_bridge.config import load_profile, load_terms
 from live_bridge.engine.speed import COSTS
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.scheduler.requests import SchedulerConfig
+from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.schedulers import limits
 from wwwserve.market import capacity, engine_model, pacing
 from wwwserve.market.admission import OFF, REJECT, WAIT
@@ -42,7 +43,7 @@ class Node:
         self.running, self.order, self.random = {}, itertools.count(), random.Random(0)
         self.busy = self.sampled = 0
         self.ttft_s, self.tpot_s = ttft_s, tpot_s
-        self.tell(limits(admission=mode, needs_evidence=mode != OFF))
+        self.tell(limits(admission=mode))
         self.tell(on.PolicyDecided(4, 1, 4))
         self.tick()
 

@@ -307,7 +307,7 @@ def test_whatever_happens_to_engines_no_request_runs_on_a_stopped_one_or_hangs(s
             node.finish(request)
         elif request:
             del node.running[request]
-            node.tell(on.EngineFailed(request, 5.0)) or node.tell(on.ExecutorFailed(request))
+            node.tell(on.ExecutorFailed(request))
         assert all(node.states[engine] in ("serving", "draining") for engine in node.running.values())
     node.scheduler = load(json.loads(json.dumps(dump(node.scheduler))), STATE)  # as the next file of the event log begins
     for _ in range(3):

@@ -260,8 +260,6 @@ async def test_logs_replay_with_the_policy_across_a_handover_and_from_within_one
         assert result.different is None and result.decisions >= 30
         with patch.object(Standby, "take_over", lambda _, levels, *__: levels):
             assert replay(iter(lines), "here", str(node.policy)).different
-        del lines[0]["standby"]
-        assert replay(iter(lines), "here", str(node.policy)).different, "without the name, ppo_provider_v4 is asked"
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,9 @@ from benchmarks.virtual_schedulers.network import Network, Node, fixed_price
 from live_bridge.engine.limits import limits_for
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX, VERDICTS, Scheduler, SchedulerConfig
+from live_bridge.scheduler.duels import DUPLICATE_SUFFIX, VERDICTS
+from live_bridge.scheduler.requests import SchedulerConfig
+from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.tools.traffic.scenario import FAILED, FINISHED
 from tests.envs.small_market import PROFILES, market, who
 from tests.live_bridge.scheduler.twins import inherit, inherit_engine, logged_requests, network_like

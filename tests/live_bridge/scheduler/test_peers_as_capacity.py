@@ -1,6 +1,6 @@
 """A provider with a target, and one engine or several: when it may leave its users to a peer."""
 
-from dataclasses import asdict, replace
+from dataclasses import asdict
 
 import pytest
 
@@ -88,31 +88,13 @@ def test_more_peers_shorten_the_hold_to_no_less_than_two_minutes(engines, others
     assert node.run(hold_s - 40) and not node.run(60)
 
 
-def among_full_peers(engines):
-    """Return a node whose two peers have users and take all tiers. They are full, so no floor counts on them."""
+def test_several_full_peers_replace_no_engine(engines):
     node = Node(engines)
     rows = [[*news(name, 6)[:-1], (0.0, 0.0, 50.0), *NO_CAPACITY, 2.0, OWN_MODEL, OWN_MODEL] for name in ("ann", "ben")]
     for row in rows:
         row[4] = 1.0
     node.tell(on.PeersUpdated(rows))
-    return node
-
-
-@pytest.mark.parametrize("cause", ["misses", "starts", "own limit", "no credit"])
-def test_a_single_engine_among_several_peers_is_left_to_its_policy_until_there_is_cause(engines, cause):
-    node = among_full_peers(engines)
-    assert len(node.run(100)) == (0 if engines == 1 else 1)
-    match cause:
-        case "misses":
-            node.run(80, is_missed=True)
-        case "starts":
-            for commit in (4, 0, 4):
-                node.run(20, has_users=False, action=(4, 4, commit, 2))
-        case "own limit":
-            node.tell(replace(node.scheduler.autoscaler.limits, max_starts_per_hour=6))
-        case "no credit":
-            node.tell(on.BalancesUpdated([["me", 0, STAKE, 0, 0]]))
-    assert len(node.run(20, has_users=False)) == 1
+    assert len(node.run(100)) == 1
 
 
 def test_a_peer_that_misses_the_target_stops_counting(engines):

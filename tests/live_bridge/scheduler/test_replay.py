@@ -19,15 +19,16 @@ import orjson
 import pytest
 import yaml
 
+from live_bridge.cli import main
 from live_bridge.errors import UserError
 from live_bridge.ledger.audit import Auditor
 from live_bridge.ledger.chain import from_json
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import to_json
-from live_bridge.scheduler.migrations import STATE_REVISION
+from live_bridge.scheduler.log_format import FORMAT, RULES_REVISION, as_todays_event, read_lines
 from live_bridge.scheduler.policy_runner import PolicyRunner, ask, load_policy
-from live_bridge.scheduler.replay import FORMAT, STATE, dump, header, load, replay
+from live_bridge.scheduler.replay import STATE, dump, header, load, replay
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge import policies
 from tests.live_bridge.real_nodes import Engine, RunningNodes, running_nodes, whole
@@ -248,12 +249,22 @@ def test_a_command_that_fails_keeps_no_other_from_being_carried_out() -> None:
     assert lost == [on.PeerLost("ann")]
 
 
-@pytest.mark.parametrize("revision", [STATE_REVISION + 1, -1, "1"])
-def test_an_unknown_state_revision_is_refused(revision) -> None:
-    log = Log(EVENTS)
-    log.heads[0]["state_revision"] = revision
-    with pytest.raises(UserError, match=f"here: state_revision must be between 0 and {STATE_REVISION}, got {revision!r}"):
+@pytest.mark.parametrize("revision", [RULES_REVISION + 1, RULES_REVISION - 1, None])
+def test_a_log_of_other_rules_is_read_and_not_replayed(revision, tmp_path, capsys) -> None:
+    log, file = Log(EVENTS), tmp_path / "event_log.jsonl"
+    log.heads[0] |= {"rules_revision": revision, "versions": {"wwwserve": "7.1.0"}, "state": []}
+    with pytest.raises(UserError, match=r"here: wwwserve 7\.1\.0 wrote it under other rules"):
         replay(log.read(), "here")
+    file.write_bytes(b"".join(orjson.dumps(line) + b"\n" for line in log.read()))
+    assert main(["replay", str(file)]) == 0
+    assert f"{len(EVENTS)} events read, and not replayed: wwwserve 7.1.0" in capsys.readouterr().out
+
+
+def test_events_are_read_by_the_names_in_their_header() -> None:
+    head = {"format": FORMAT, "fields": {"EngineLoad": ["kv_usage", "gone", "waiting", "running"]}}
+    [line] = read_lines(head, iter([[1.0, ["EngineLoad", 0.5, "x", 2, 3], []]]), "here")
+    assert line.values["gone"] == "x"
+    assert as_todays_event(line.name, line.values) == on.EngineLoad(running=3, waiting=2, kv_usage=0.5)
 
 
 def test_the_view_returns_copies_and_leaves_the_state_unchanged() -> None:
@@ -285,6 +296,12 @@ def test_a_decision_is_compared_with_what_the_policy_says_to_what_it_was_asked()
     ]
     result = replay(Log([*EVENTS, *later]).read(), "here", "constant:4-4-2")
     assert (result.decisions, result.different) == (2, "line 11: the policy chose [1, 4, 2], now [4, 4, 2]")
+
+
+def test_a_replay_with_another_policy_names_the_one_that_ran() -> None:
+    log = Log(EVENTS)
+    log.heads[0]["policy_version"] = {"name": "mine", "checksum": "93004385ba72"}
+    assert "93004385ba72" in replay(log.read(), "here", "constant:0-0-2").different
 
 
 @pytest.mark.parametrize(("name", "size"), [("merit_order", 95), ("ppo_general", 73), ("constant:4-4-0", 73)])
@@ -376,7 +393,7 @@ def test_state_that_is_shared_or_not_finite_is_so_again() -> None:
 @pytest.mark.parametrize(
     ("head", "message"),
     [
-        ({"format": FORMAT + 1}, f"here: must be an event log of format {FORMAT}, got {FORMAT + 1}; replay it with the version"),
+        ({"format": FORMAT + 1}, f"here: must be an event log of format 9 or {FORMAT}, got {FORMAT + 1}; read it with"),
         ([{"format": FORMAT - 1}, 123], "got None"),
         (None, "got None"),
     ],
@@ -386,7 +403,7 @@ def test_what_is_no_journal_of_this_build_is_refused(head: Any, message: str) ->
         replay(iter([] if head is None else [head]), "here")
 
 
-@pytest.mark.parametrize("line", [7, [1.0, ["NoEvent"], []], [1.0, ["RequestArrived"], []]])
+@pytest.mark.parametrize("line", [7, [1.0, ["NoEvent"], []], [1.0, ["RequestArrived"], []], [1.0, ["GossipRound", 1], []]])
 def test_a_line_that_is_no_event_is_named(line: Any) -> None:
     log = Log(EVENTS)
     log.lines[3] = line

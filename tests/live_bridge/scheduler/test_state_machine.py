@@ -12,10 +12,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
+from live_bridge.execution.assignment import TOO_LATE
 from live_bridge.observability.metrics import IGNORED, NodeMetrics
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.replay import dump
-from live_bridge.scheduler.state_machine import NO_PROVIDER, QUEUE_FULL, TOO_LATE, Scheduler
+from live_bridge.scheduler.routing import NO_PROVIDER, QUEUE_FULL
+from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.schedulers import (
     ALWAYS,
     NEVER,

@@ -2,7 +2,7 @@
 
 UNCHANGED = 0
 TEXTS = {UNCHANGED: ""}
-"""For the operator. Event logs store the codes."""
+"""For the operator."""
 
 
 def _reason(code: int, text: str) -> int:

@@ -43,7 +43,7 @@ def distrusts_peers(node: Provider) -> bool:
 
 @jit
 def record_credit(node: Provider, credit_micro: int, terms: Terms) -> None:
-    """Write `credit_shortage`. It is 0 under the formula, whose released logs replay exactly."""
+    """Write `credit_shortage`. It is 0 under the formula."""
     runway_micro = _KEPT_RUNWAY_S * node.cost_per_s * terms.miss_price_micro
     kept_micro = min(runway_micro, _KEPT_SHARE * terms.initial_credit_micro)
     is_short = node.is_learned == 1 and terms.payment_rule > 0 and credit_micro < kept_micro

@@ -4,7 +4,6 @@ Each has a function that removes it from the comparison, by changing the simulat
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import NamedTuple
 
 from live_bridge.scheduler import autoscaler
@@ -151,9 +150,11 @@ def reject_nothing(patch):
 
 
 def trust_the_estimate(patch):
-    @wrap(patch, twin, "limits_for")
-    def limits_for(original, settings):
-        return replace(original(settings), needs_evidence=False)
+    @wrap(patch, autoscaler.Autoscaler, "regroup")
+    def regroup(original, self):
+        original(self)
+        for node in self.all.node:
+            node.needs_evidence = 0
 
 
 def pace_for_usual_answers(patch):
