@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import replace
+from dataclasses import astuple, replace
 from functools import cached_property, partial
 from itertools import pairwise, product
 from typing import Any
@@ -23,12 +23,14 @@ from wwwserve.envs.saved_state import State, upgrade_state
 from wwwserve.envs.scenario import IS_EVALUATING, Scenario, check, warn_if_superseded
 from wwwserve.envs.sim import tables
 from wwwserve.envs.sim.reserve import ReserveSizer
-from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
+from wwwserve.envs.sim.state import NETWORK_SIM, PROVIDER_LIMITS, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
 from wwwserve.envs.sim.step import PARTS, step_networks
 from wwwserve.envs.user_functions import compiled_address
 from wwwserve.envs.warm_up import WARM_UP, announce_compilation
 from wwwserve.errors import warn_once
+from wwwserve.limits import NO_ADVICE, CardAdvice, ResolvedLimits
 from wwwserve.market.action import ACTION_NAMES, by_head, first_illegal_action, replace_masked
+from wwwserve.market.autoscaler.reserve_state import ProviderLimits
 from wwwserve.market.jit import COMPILED, copy_into, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, PAYMENT_RULES, MarketConfig, put
@@ -140,6 +142,7 @@ class BatchedMarket:
         """The StepHook of the installed policy, or None."""
         self.view_arrays: State = {}  # what interfaces and renderers remember between steps; `restore` overwrites them in place
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve or LEARNED)
+        self._limits = [self.limits_under(NO_ADVICE)] * self.providers
         if scenario.limits.as_trained:
             self._reserve = self._reserve or load_reserve("env.limits.reserve", LEARNED)
         if compiled is None and COMPILED and (self._payment_rule or self._choice):
@@ -217,6 +220,7 @@ class BatchedMarket:
         sizes = tables.table_sizes(scenario, terms, profiles) | {"length_classes": tables.length_classes(scenario)}
         self.records: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
         put(self.records.setting[0], "autoreset", int(self.autoreset))
+        self._write_limits(self._limits)
         # Slots are first used in order, so the last usable one holds a prompt only if its table has been full.
         self._last_slots = {
             name: (sizes[name], table[sizes[name] - 1 - spare :: sizes[name]])
@@ -371,6 +375,41 @@ class BatchedMarket:
             put(self.records.quoter[index], "weights", quote.all_weights)
             put(self.records.quoter[index], "is_learned", int(quote.is_learned))
             put(self.records.quoter[index], "function", function)
+
+    def limits_under(self, advice: CardAdvice) -> ResolvedLimits:
+        """Return the limits that the scenario gives a policy with this card."""
+        limits = tables.provider_limits_of(self.scenario, self.dispatch)
+        return (limits if self.terms.payment else replace(limits, make_or_buy=None)).resolved(advice)
+
+    def limits_of(self, provider: int) -> ResolvedLimits:
+        return self._limits[provider]
+
+    def set_limits(self, providers: Iterable[int], own: ProviderLimits, handed_over: ProviderLimits | None) -> None:
+        """Give providers (indices within a network) other limits, with the scenario's target.
+
+        Running episodes follow them, but keep their target and their price check.
+        """
+        assert own.target == self._limits[0].own.target
+        chosen = list(providers)
+        limits = [*self._limits]
+        for provider in chosen:
+            limits[provider] = ResolvedLimits(own, handed_over)
+        rows = self._write_limits(limits)
+        if tables.front_door_of(self.scenario, self.dispatch):
+            return
+        nodes = self.as_array(self.records.node, STATE["node"]).reshape(self.networks, self.providers)
+        names = [name for name in PROVIDER_LIMITS.names or () if name not in ("target", "checks_prices")]
+        for name in names:
+            nodes[name][:, chosen] = rows[name][chosen, nodes["handed_over"][:, chosen]]
+        nodes["is_learned"] *= nodes["uses_learned"]
+        self.write_providers({name: nodes[name].ravel() for name in (*names, "is_learned")})
+
+    def _write_limits(self, limits: list[ResolvedLimits]) -> NDArray[Any]:
+        """Set the limits that resets and handovers put in force, and return them as (providers, 2)."""
+        self._limits = limits
+        rows = np.array([[astuple(own), astuple(handed_over or own)] for own, handed_over in limits], PROVIDER_LIMITS)
+        copy_into(self.records.limits, rows.ravel())
+        return rows
 
     def hold_engines(self, is_held: ArrayLike) -> None:
         """Keep the limits from releasing some engines, (providers,) or (networks, providers), until the next call."""
@@ -629,6 +668,7 @@ class BatchedMarket:
         self.is_restored[:] = True
         if has_policy:
             self._set_quotes(quotes)
+            self._write_limits([self.limits_under(NO_ADVICE)] * self.providers)
             self.supervisor = restore_hook(self, state)
             for name, array in self.view_arrays.items():
                 array[...] = state[name] if name in state and state[name].shape == array.shape else 0
@@ -683,7 +723,7 @@ class BatchedMarket:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
         attributes = {"view_arrays": self.view_arrays, "is_restored": self.is_restored.copy()}
-        return _revive, (self._made_of, self._copy_tables(), self._quotes, self.supervisor), attributes
+        return _revive, (self._made_of, self._copy_tables(), self._quotes, self._limits, self.supervisor), attributes
 
     def close(self) -> None:
         """Stop the threads."""
@@ -722,12 +762,17 @@ def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sal
 
 
 def _revive(
-    made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction], supervisor: Any
+    made_of: dict[str, Any],
+    state: dict[str, NDArray[Any]],
+    quotes: dict[int, QuoteFunction],
+    limits: list[ResolvedLimits],
+    supervisor: Any,
 ) -> BatchedMarket:
     """Make a batch from its arguments and its tables."""
     batch = BatchedMarket(**made_of)
     batch._write_tables(batch._fitted(state, {}))  # noqa: SLF001 - of this module
     batch._set_quotes(quotes)  # noqa: SLF001
+    batch._write_limits(limits)  # noqa: SLF001
     batch.supervisor = supervisor
     batch.needs_seed = True
     return batch

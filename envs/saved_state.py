@@ -16,6 +16,8 @@ from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.sim import tables
 from wwwserve.envs.sim.state import World
 from wwwserve.limits import OwnerLimits
+from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.market.autoscaler.reserve_state import ON, WATCHES
 from wwwserve.market.queues import EPISODE, NONE
 from wwwserve.market.quote_function import QuoteFunction, UserQuote
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
@@ -51,6 +53,8 @@ _ADDED = (
     "is_held",
 )
 """Arrays that older states lack."""
+_REMOVED = {"node": {"keeps_headroom", "as_trained", "formula_inside"}}
+"""Fields that older states have, by table. Any other unknown field shows a state of a later version."""
 _GPU_COST_DRAW = 6
 """In an episode's stream, as in sim/reset.py."""
 _FUNCTIONS: dict[str, UserQuote] = {}
@@ -219,22 +223,39 @@ def understatements(state: State, scenario: Scenario) -> list[float]:
 
 
 def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, Any]:
-    """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
+    """Add the tables and fields, as zeros, that the saved state of a batch lacks, and drop the fields that are gone."""
     state = {name: np.zeros_like(current[name]) for name in _ADDED if name in current} | saved
     for name in state.keys() & current.keys():
         old, dtype = state[name], current[name].dtype
-        if old.dtype.names and old.dtype != dtype and set(old.dtype.names) <= set(dtype.names or ()):
+        kept = set(old.dtype.names or ()) - _REMOVED.get(name, set())
+        if kept and old.dtype != dtype and kept <= set(dtype.names or ()):
             table = np.zeros(old.shape, dtype)
-            for field in old.dtype.names:
+            for field in kept:
                 if field == "weights":  # a quote has gained some
                     table[field][:, : old[field].shape[1]] = old[field]
                 else:
                     table[field] = old[field]
+            if name == "node" and "uses_learned" not in kept:
+                _limits_from_flags(table, old)
             state[name] = table
     if state.get("has_hold_check"):  # in 0.16.0 and 0.17.0, `is_held` told where always_on was installed
         state["is_always_on"] = state["is_held"][0]
         state["is_held"] = np.isinf(state["node"]["keep_until_s"]).reshape(state["is_held"].shape)
     return state
+
+
+def _limits_from_flags(node: NDArray[Any], old: NDArray[Any]) -> None:
+    """Up to 0.18.0, a provider had the limits of its own policy, and flags that told what a handover changes."""
+
+    def flag(name: str) -> NDArray[np.bool_]:
+        return np.asarray(old[name] == 1) if name in (old.dtype.names or ()) else np.zeros(old.shape, np.bool_)
+
+    is_handed_over, keeps_headroom = flag("handed_over"), flag("keeps_headroom")
+    node["min_headroom"] = np.where(keeps_headroom, node["headroom"], 0.0)
+    node["headroom"][is_handed_over & ~keeps_headroom] = HEADROOM
+    node["uses_learned"] = is_handed_over | ~flag("formula_inside")
+    node["discounts_prices"] = is_handed_over | ~flag("as_trained")
+    node["make_or_buy"][is_handed_over & (node["make_or_buy"] == WATCHES)] = ON
 
 
 def has_record(state: State) -> bool:

@@ -1,22 +1,96 @@
-"""An owner's limits on a policy. A scenario, a card's advice and a node state them by the same keys."""
+"""An owner's limits on a policy. A scenario, a card and a node state them by the same keys; `resolve` decides what they mean."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Annotated, Any, Literal
+from enum import Enum, auto
+from typing import Annotated, Any, Literal, NamedTuple
 
 from wwwserve.conf.validation import require
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.market.autoscaler.reserve_state import OFF, ON, WATCHES, ProviderLimits
 from wwwserve.market.market_config import Range, Seconds
 from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA, LEARNED
 
-ADVISED = "advised"
-"""A make-or-buy limit that applies unless the card of a policy that is served as trained advises against it."""
+_AS_ON_A_NODE = "advised"
+"""How a scenario writes a node's `make_or_buy: null`, since its own null turns that limit off."""
 DEFAULT_NODE: Mapping[str, Any] = {"reserve": LEARNED}
 """The limits of a node that runs the default provider."""
 AS_TRAINED: Mapping[str, Any] = {"reserve": FALLBACK, "as_trained": True, "make_or_buy": False}
 """The limits under which the default training learns, and which its card usually advises."""
 _Span = Annotated[float, Range(1e-3, 1e7, "s")]
+
+
+class Role(Enum):
+    """Whose settings are resolved. That decides what an unstated limit means."""
+
+    SIMULATED = auto()  # a scenario's provider: it has only the limits that are stated
+    PROVIDER = auto()  # a node that trades under a target: it has all by default
+    ROUTER = auto()  # any other node: it keeps no reserve
+
+
+class CardAdvice(NamedTuple):
+    """What a card says about the limits of its policy; None = nothing."""
+
+    reserve: str | None = None
+    make_or_buy: bool | None = None  # while that policy decides
+    was_trained_under_limits: bool = False  # so its game discounts prices, as a node does anyway
+
+    @property
+    def limits(self) -> dict[str, Any]:
+        """Those of a node that follows it, by the keys of a scenario's `limits`."""
+        limits = {"reserve": self.reserve or LEARNED, "as_trained": True, "make_or_buy": self.make_or_buy}
+        return {key: value for key, value in limits.items() if value is not None}
+
+
+NO_ADVICE = CardAdvice()
+
+
+class ResolvedLimits(NamedTuple):
+    own: ProviderLimits
+    handed_over: ProviderLimits | None  # None = the policy is not served as trained
+
+
+def resolve(stated: Mapping[str, Any], advice: CardAdvice, role: Role) -> ResolvedLimits:
+    """Decide the limits of a policy, and those after a handover. Only a policy that is served as trained follows its card.
+
+    stated   the fields of a scenario's `limits`, or of a node's `capacity`
+    """
+    if role is Role.SIMULATED:
+        stated = as_on_a_node({**stated, "make_or_buy": stated["make_or_buy"] or False})
+    elif stated["headroom"] and not stated["reserve"]:
+        stated = {**stated, "reserve": FORMULA}
+    as_trained, headroom, make_or_buy = stated["as_trained"], stated["headroom"], stated["make_or_buy"]
+    advice = advice if as_trained else NO_ADVICE
+    reserve = stated["reserve"] or advice.reserve or LEARNED
+    if reserve == FALLBACK and not as_trained:  # the owner has chosen it for any policy
+        headroom = headroom or FALLBACK_HEADROOM
+    if make_or_buy is None and role is not Role.ROUTER:
+        state = WATCHES if advice.make_or_buy is False else ON
+    else:
+        state = ON if make_or_buy else OFF
+    own = ProviderLimits(
+        target=0.0 if role is Role.ROUTER else float(stated["target_attainment"] or 0.0),
+        headroom=float(headroom or (FALLBACK_HEADROOM if reserve == FALLBACK else HEADROOM)),
+        min_headroom=float(headroom or 0.0),
+        uses_learned=int(reserve not in (FORMULA, FALLBACK)),
+        discounts_prices=int(advice.was_trained_under_limits or not as_trained),
+        checks_prices=int(bool(stated["check_prices"])),
+        make_or_buy=state,
+    )
+    return ResolvedLimits(own, after_handover(own) if as_trained else None)
+
+
+def after_handover(own: ProviderLimits) -> ProviderLimits:
+    """The default provider plays as on any node. A thin reserve suits only the policy that was trained for it."""
+    make_or_buy = OFF if own.make_or_buy == OFF else ON
+    return replace(own, headroom=own.min_headroom or HEADROOM, uses_learned=1, discounts_prices=1, make_or_buy=make_or_buy)
+
+
+def as_on_a_node(limits: Mapping[str, Any]) -> dict[str, Any]:
+    """Translate a scenario's `limits`, also stored ones, where a node writes the same as null."""
+    nulls = ("headroom", HEADROOM), ("make_or_buy", _AS_ON_A_NODE)
+    return {key: None if (key, value) in nulls else value for key, value in limits.items()}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,22 +136,12 @@ class OwnerLimits(Safeguards):
     as_trained: bool = False  # limits only veto, and a policy hands over outside its training; without a target, as on a node
     check_prices: bool | None = None  # the target discounts only a fair price; null = off, or a node's default
 
-    @property
-    def reserve_headroom(self) -> float:
-        return FALLBACK_HEADROOM if self.reserve == FALLBACK and self.headroom == HEADROOM else self.headroom
-
     def on_node(self, stated: Mapping[str, Any]) -> OwnerLimits:
         """Return the limits of a node in this scenario whose owner has `stated` some."""
         return replace(self, **node_defaults({**vars(self), **stated}) | dict(stated))
 
-    def provider_fields(self) -> dict[str, float]:
-        """Return the fields of a provider's record that select its game and its reserve."""
-        return {
-            "headroom": float(self.reserve_headroom),
-            "keeps_headroom": int((self.headroom if self.as_trained else self.reserve_headroom) != HEADROOM),
-            "as_trained": int(self.as_trained),
-            "formula_inside": int(self.as_trained and self.reserve in (FORMULA, FALLBACK)),
-        }
+    def resolved(self, advice: CardAdvice = NO_ADVICE) -> ResolvedLimits:
+        return resolve(vars(self), advice, Role.SIMULATED)
 
     def __post_init__(self) -> None:
         if self.as_trained and self.target_attainment is None:
@@ -104,7 +168,8 @@ class OwnerLimits(Safeguards):
 
 def node_defaults(own: Mapping[str, Any]) -> dict[str, Any]:
     """Return the defaults of a node that a scenario's `limits` leave open. One with its own target keeps its reserve."""
-    limits = {"reserve": LEARNED, "make_or_buy": ADVISED if own.get("as_trained") else True, "target_attainment": TARGET_ATTAINMENT}
+    make_or_buy = _AS_ON_A_NODE if own.get("as_trained") else True
+    limits = {"reserve": LEARNED, "make_or_buy": make_or_buy, "target_attainment": TARGET_ATTAINMENT}
     if own.get("target_attainment"):
         del limits["reserve"], limits["target_attainment"]
     if own.get("make_or_buy") is not None:

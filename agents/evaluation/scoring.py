@@ -1,9 +1,8 @@
 """Scores policies in the seats of a market. Every command, report and study that needs a policy's figures calls `score`."""
 
-import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import cycle
+from itertools import cycle, groupby
 from typing import Any
 
 import numpy as np
@@ -21,14 +20,14 @@ from wwwserve.agents.evaluation.episodes import (
     seed_chunks,
 )
 from wwwserve.agents.evaluation.results import Evaluation
-from wwwserve.agents.policies.handover import was_trained_under_limits
 from wwwserve.agents.policies.interface import card_of
 from wwwserve.agents.policies.policy import LoadedPolicy, PolicyLike, load, mix_policies
+from wwwserve.agents.policies.registry import advice_of
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
-from wwwserve.limits import OwnerLimits
-from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, ON
-from wwwserve.reserve_model import FALLBACK, FORMULA
+from wwwserve.limits import OwnerLimits, after_handover
+from wwwserve.market.autoscaler.reserve_state import WATCHES, ProviderLimits
+from wwwserve.reserve_model import FALLBACK
 
 Array = NDArray[np.float64]
 OnInstall = Callable[[BatchedMarket, LoadedPolicy], Callable[[], None] | None]
@@ -64,7 +63,7 @@ class Seat:
     def with_policy(self, policy: PolicyLike, label: str = "") -> Seat:
         """Give another policy equal limits. One that was trained under limits keeps their weights, so the other gets them too."""
         seat = replace(self, policy=policy, label=label)
-        if self.limit("as_trained") and was_trained_under_limits(card_of(load(self.policy).policy)):
+        if self.limit("as_trained") and advice_of(card_of(load(self.policy).policy)).was_trained_under_limits:
             return seat.with_limits(as_trained=None)
         return seat
 
@@ -231,20 +230,23 @@ def _limits_of(seat: SeatLike) -> Mapping[str, Any] | None:
 
 
 def _seat_limits(market: BatchedMarket, scenario: OwnerLimits, first: Mapping[str, Any], rest: Mapping[str, Any]) -> None:
-    """Give each provider the limits of its seat, whatever a card says. All check prices alike."""
-    is_first = np.arange(market.networks * market.providers) % market.providers == 0
+    """Give each provider the limits of its seat, whatever a card says. All have one target, and check prices alike."""
+    own, handed_over = market.limits_of(0)
     if first.get("as_trained"):
         if first.get("make_or_buy") is False and scenario.make_or_buy is not False:  # as under a card's advice
-            market.supervisor.override(slice(None), {"make_or_buy": AFTER_HANDOVER})
+            for limits, providers in groupby(range(market.providers), market.limits_of):
+                _set_own_limits(market, providers, replace(limits.own, make_or_buy=WATCHES))
         if first != rest:
-            limits = scenario.on_node(rest)
-            fields = {"formula_inside": int(limits.reserve in (FORMULA, FALLBACK))}
-            fields["make_or_buy"] = ON if limits.make_or_buy else AFTER_HANDOVER
-            market.supervisor.override(~is_first, limits.provider_fields() | fields)
+            peers = scenario.on_node(rest).resolved().own
+            peers = replace(peers, target=own.target, checks_prices=own.checks_prices, make_or_buy=peers.make_or_buy or WATCHES)
+            _set_own_limits(market, range(1, market.providers), peers)
     elif first.get("reserve") == FALLBACK != rest.get("reserve"):
-        node = market.world.node[:: market.providers]
-        node["headroom"] = scenario.on_node(first).reserve_headroom
-        node["sized_s"] = math.inf  # the learned reserve is never due
+        headroom = own.headroom if scenario.as_trained else scenario.on_node(first).resolved().own.headroom
+        market.set_limits([0], replace(own, headroom=headroom, uses_learned=0), handed_over)
+
+
+def _set_own_limits(market: BatchedMarket, providers: Iterable[int], own: ProviderLimits) -> None:
+    market.set_limits(providers, own, after_handover(own))
 
 
 def _joined(parts: Sequence[Scores]) -> Scores:

@@ -3,9 +3,6 @@
 A node and the simulator share `Standby`, InputDrift and wwwserve/market/autoscaler/handover.py.
 """
 
-from collections.abc import Mapping
-from typing import Any
-
 import numpy as np
 
 from wwwserve.agents.policies.inference import Drawing, Draws, OnnxPolicy, PartlyFixedPolicy
@@ -27,14 +24,6 @@ def why_no_handover(policy: Policy, terms: MarketConfig) -> str | None:
     if terms.markups != PRICE_LEVELS:
         return "the default provider does not know this market's levels of price"
     return None
-
-
-def was_trained_under_limits(card: Mapping[str, Any]) -> bool:
-    """The game of such a policy weighs prices by a target, as a node does anyway."""
-    match card:
-        case {"config": {"env": {"limits": {"target_attainment": float() | int(), **limits}}}}:
-            return not limits.get("as_trained")
-    return False
 
 
 class Standby:

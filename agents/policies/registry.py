@@ -18,6 +18,7 @@ from wwwserve.conf.files import parse_cached
 from wwwserve.conf.paths import with_other_policies
 from wwwserve.errors import warn_once
 from wwwserve.games import DISPATCH, ELASTIC, FLEET, GAMES, OPEN, TUNED_OPEN_RULES
+from wwwserve.limits import CardAdvice
 from wwwserve.market.action import (
     ACCEPT_LEVELS,
     ACTION_VERSION,
@@ -31,7 +32,7 @@ from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, Ma
 from wwwserve.market.observation import NAMES_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
-from wwwserve.reserve_model import LEARNED, NAMED_RESERVES
+from wwwserve.reserve_model import NAMED_RESERVES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
@@ -283,26 +284,19 @@ def _did_you_mean(text: str) -> str:
     return f"did you mean {close[0]}?" if close else f"choose from {', '.join(known)}, or give a folder or package.module:Class"
 
 
-def advised_reserve(card: Mapping[str, Any]) -> str | None:
-    """Return the reserve that a card advises for its own policy, if it is a named one."""
+def advice_of(card: Mapping[str, Any]) -> CardAdvice:
+    """Read what a card says about the limits of its own policy. Only a named reserve counts."""
+    advice = CardAdvice()
     match card:
-        case {"advice": {"policy": policy, "reserve": str() as reserve}} if policy == THIS_POLICY and reserve in NAMED_RESERVES:
-            return reserve
-    return None
-
-
-def advised_make_or_buy(card: Mapping[str, Any]) -> bool | None:
-    """Return whether a card advises the make-or-buy limit while its own policy decides; None if it does not say."""
+        case {"advice": {"policy": policy, **limits}} if policy == THIS_POLICY:
+            reserve, make_or_buy = limits.get("reserve"), limits.get("make_or_buy")
+            advice = CardAdvice(
+                reserve if reserve in NAMED_RESERVES else None, make_or_buy if isinstance(make_or_buy, bool) else None
+            )
     match card:
-        case {"advice": {"policy": policy, "make_or_buy": bool() as applies}} if policy == THIS_POLICY:
-            return applies
-    return None
-
-
-def advised_limits(card: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the limits under which a node serves a policy as trained, by the keys of a scenario's `limits`."""
-    advice = {"reserve": advised_reserve(card) or LEARNED, "as_trained": True, "make_or_buy": advised_make_or_buy(card)}
-    return {key: value for key, value in advice.items() if value is not None}
+        case {"config": {"env": {"limits": {"target_attainment": float() | int(), **limits}}}}:
+            return advice._replace(was_trained_under_limits=not limits.get("as_trained"))
+    return advice
 
 
 def sets_prices(name: str) -> bool:

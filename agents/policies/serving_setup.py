@@ -6,22 +6,13 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
-from wwwserve.agents.policies.registry import (
-    CARD_FILE,
-    NODE_POLICIES,
-    advised_make_or_buy,
-    advised_reserve,
-    folder_of,
-    read_card,
-    sets_prices,
-)
+from wwwserve.agents.policies.registry import CARD_FILE, NODE_POLICIES, advice_of, folder_of, read_card, sets_prices
 from wwwserve.agents.policies.training_terms import DEFAULT_RATE, Training, config_in, read_terms, trained_terms, training_in
 from wwwserve.conf import ConfigError
 from wwwserve.games import OPEN
-from wwwserve.limits import ADVISED, node_defaults
+from wwwserve.limits import as_on_a_node, node_defaults
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
-from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -77,7 +68,6 @@ class PolicyCard:
     fleet_training: Training | None = None  # as one operator's fleet
     price_check: Callable[[str], bool] | None = None  # whether the policy of a name sets prices; None = it does not
     reserve: str | None = None  # the advised one
-    make_or_buy: bool | None = None  # whether it advises that limit
     bare_export: Training | None = None  # only the terms of a card that has no scenario
 
     @classmethod
@@ -89,7 +79,7 @@ class PolicyCard:
         fleet = None if training else config_in(card)
         is_bare = card and not (training or fleet) and card["observation"]["version"] != FLEET_VERSION
         bare = Training({}, asdict(trained_terms(card)), is_selfish=True) if is_bare else None
-        return cls(policy, training, fleet, sets_prices, advised_reserve(card), advised_make_or_buy(card), bare)
+        return cls(policy, training, fleet, sets_prices, advice_of(card).reserve, bare)
 
     @property
     def game(self) -> Training | None:
@@ -131,7 +121,6 @@ class Setup:
     settings: dict[str, Any] = field(default_factory=dict)  # to add, by full key: a node's, or a scenario's for a local market
     training: Training | None = None  # whose market and scenario the command follows
     adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
-    make_or_buy: bool | None = None  # the advice on that limit that a node follows, unless its owner sets it
     trades: bool = True  # False = the node is on its own
     patient_tiers: frozenset[str] = frozenset()  # whose objectives come from the card: they guide, and are no deadlines
 
@@ -159,7 +148,7 @@ def node_setup(
     if card and followed:
         trained = _trained_settings(card, followed, terms, given, engines, is_provider=is_provider)
         settings |= {key: value for key, value in trained.items() if not _is_given(key, given)}
-    return Setup(market, terms, settings, followed, make_or_buy=card.make_or_buy if card and followed else None, trades=trades)
+    return Setup(market, terms, settings, followed, trades=trades)
 
 
 def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
@@ -243,16 +232,12 @@ def _objectives(env: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, A
 
 def _provider_limits(limits: Mapping[str, Any], advised: str | None, given: Mapping[str, Any], engines: Engines) -> dict[str, Any]:
     """An operator's `headroom` keeps the formula, and an operator's target keeps an engine running, as without a card."""
-    own = dict(limits) if limits.get("target_attainment") else {}
+    own = as_on_a_node(limits) if limits.get("target_attainment") else {}
     if own:
         own["reserve"] = own.get("reserve", FORMULA)  # the only one before the setting existed
     if advised:
         own["reserve"] = advised
     dropped = {"as_trained", "admission", "reject_set_back"}
-    if own.get("make_or_buy") == ADVISED:
-        dropped.add("make_or_buy")
-    if own.get("headroom") == HEADROOM:
-        dropped.add("headroom")
     if given.get("capacity.headroom"):
         dropped.add("reserve")
     if given.get(TARGET) or engines.count > 1:
@@ -296,9 +281,6 @@ def local_market_setup(cards: Sequence[PolicyCard], given: Mapping[str, Any], sc
     advisers = (card for card in cards if card.reserve and card.is_served_as_trained)  # the default provider needs no advice
     adviser = None if sets_reserve or is_reserve_set else next(advisers, None)
     limits = _limits_of_nodes(own, given, adviser.reserve if adviser else None, as_trained=as_trained)
-    is_open = own.get("make_or_buy") is None and f"{NODE_WORD}capacity.make_or_buy" not in given
-    if as_trained and limits and is_open and any(card.make_or_buy is False for card in cards):
-        limits["make_or_buy"] = ADVISED
     if as_trained and sets_reserve and "node.capacity.reserve" not in given:
         limits["reserve"] = own["reserve"]
     settings = {f"env.limits.{key}": value for key, value in limits.items() if f"env.limits.{key}" not in given}
@@ -341,7 +323,7 @@ def _limits_of_nodes(own: Mapping[str, Any], given: Mapping[str, Any], advised: 
     if advised:
         limits["reserve"] = advised
     has_headroom = "headroom" in limits or "env.limits.headroom" in given  # of the formula
-    for key, value in node_defaults(own).items():
+    for key, value in node_defaults({**own, "as_trained": as_trained}).items():
         if not (key == "reserve" and has_headroom):
             limits.setdefault(key, value)
     if has_target:

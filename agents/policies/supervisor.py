@@ -6,25 +6,22 @@ provider, and counts who decides.
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from wwwserve.agents.baselines.always_on import has_always_on_levels, is_always_on
-from wwwserve.agents.policies.handover import Standby, was_trained_under_limits, why_no_handover
+from wwwserve.agents.policies.handover import Standby, why_no_handover
 from wwwserve.agents.policies.inference import Draws, OnnxPolicy
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.agents.policies.interface import Actions, Policy, card_of
-from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, advised_make_or_buy, advised_reserve
+from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, advice_of
 from wwwserve.errors import warn_once
-from wwwserve.limits import ADVISED
 from wwwserve.market.action import COMMIT, middle_price
-from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, OFF, ON
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
-from wwwserve.reserve_model import LEARNED
 
 if TYPE_CHECKING:
     from wwwserve.envs.batch import BatchedMarket
@@ -61,10 +58,6 @@ class Supervisor:
         self._parties = parties
         self._is_always_on = is_always_on
         self._was_offline = np.zeros((market.networks, market.providers), bool)  # at the previous step
-        self._fields: dict[str, np.ndarray] = {}
-        for party in parties:
-            for name, value in _fields_for(party.policy, market).items():
-                self._fields.setdefault(name, np.zeros(size, type(value)))[party.rows] = value
         self._is_handed_over = np.zeros(size, bool)
         self._left_on = np.ones(size, bool)  # by the previous decision
         self._counts = np.zeros((3, size))  # decisions, those handed over, and those overridden
@@ -106,7 +99,7 @@ class Supervisor:
         self._left_on = _runs(levels, is_on)
         is_online = observations[:, AT.online] > 0.0
         self._counts += is_online, is_online & was_handed_over, is_online & ~was_handed_over & is_overridden
-        market.write_providers(self._fields | {"is_outside": self._is_handed_over.astype(int)})
+        market.write_providers({"is_outside": self._is_handed_over.astype(int)})
         return levels
 
     def save(self) -> dict[str, np.ndarray]:
@@ -152,11 +145,6 @@ class Supervisor:
                 arrays |= {f"{index}_{name}": array for name, array in party.drift.memory().items()}
         return {f"supervisor_{name}": array for name, array in arrays.items()}
 
-    def override(self, rows: slice | np.ndarray, fields: Mapping[str, float]) -> None:
-        """Give some providers other limits than those of the scenario and their cards."""
-        for name, value in fields.items():
-            self._fields[name][rows] = value
-
     def shares(self, networks: int) -> dict[str, np.ndarray]:
         """Return the metrics of each network's episode so far; there are none without `as_trained`."""
         if not self._parties:
@@ -167,7 +155,7 @@ class Supervisor:
 
 
 def supervise(market: "BatchedMarket", policies: Sequence[Policy]) -> None:
-    """Give a batch the supervisor and the holds that the policy of each provider needs, in place of its present ones."""
+    """Give a batch the supervisor, limits and holds that the policy of each provider needs, in place of its present ones."""
     limits, parties = market.scenario.limits, []
     for policy in {id(policy): policy for policy in policies}.values() if limits.as_trained else ():
         rows = np.flatnonzero(np.tile([one is policy for one in policies], market.networks))
@@ -177,6 +165,7 @@ def supervise(market: "BatchedMarket", policies: Sequence[Policy]) -> None:
             parties.append(_Party(_Absent(str(getattr(policy, "name", "the policy")), card_of(policy)), rows))
     is_held = np.array([bool(limits.target_attainment) and is_always_on(policy) for policy in policies])
     market.hold_engines(is_held)
+    _set_limits(market, parties)
     market.supervisor = Supervisor(market, parties, is_held) if parties or is_held.any() else None
 
 
@@ -188,6 +177,7 @@ def restore_supervisor(market: "BatchedMarket", state: Mapping[str, np.ndarray])
             _party(_Absent(name, card), np.array(rows), market, hands_over=hands_over)
             for name, card, rows, hands_over in json.loads(state["supervisor"].item())
         ]
+    _set_limits(market, parties)
     supervisor = Supervisor(market, parties, np.array(state.get("is_always_on", np.zeros(market.providers, bool))))
     supervisor.load_memory(state)
     return supervisor
@@ -199,19 +189,15 @@ def _party(policy: OnnxPolicy | _Absent, rows: np.ndarray, market: "BatchedMarke
     return _Party(policy, rows, Standby(policy), InputDrift(policy.card, len(rows), market.observation_size))
 
 
-def _fields_for(policy: OnnxPolicy | _Absent, market: "BatchedMarket") -> dict[str, float]:
-    """Return the fields of a provider that follow the card of its policy."""
-    card, limits = card_of(policy), market.scenario.limits
-    advised = advised_reserve(card)
-    if advised and limits.reserve and limits.reserve != advised:
-        warn_once(
-            f"env.limits.reserve: is {limits.reserve}, but {policy.name} advises {advised}; set it to null to follow the card"
-        )
-    fields = replace(limits, reserve=limits.reserve or advised or LEARNED).provider_fields()
-    make_or_buy = ON if limits.make_or_buy and market.terms.payment else OFF
-    if make_or_buy and limits.make_or_buy == ADVISED and advised_make_or_buy(card) is False:
-        make_or_buy = AFTER_HANDOVER
-    return fields | {"as_trained": int(not was_trained_under_limits(card)), "make_or_buy": make_or_buy}
+def _set_limits(market: "BatchedMarket", parties: Sequence[_Party]) -> None:
+    """Give each provider the limits that follow from the scenario and the card of its policy."""
+    reserve = market.scenario.limits.reserve
+    for party in parties:
+        advice = advice_of(card_of(party.policy))
+        if advice.reserve and reserve and reserve != advice.reserve:
+            way_out = "set it to null to follow the card"
+            warn_once(f"env.limits.reserve: is {reserve}, but {party.policy.name} advises {advice.reserve}; {way_out}")
+        market.set_limits(party.rows[party.rows < market.providers].tolist(), *market.limits_under(advice))
 
 
 def _with_price(levels: Actions, market: "BatchedMarket") -> Actions:

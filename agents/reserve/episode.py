@@ -38,6 +38,8 @@ class Episode:
         env = replace(env, limits=replace(env.limits, reserve=FORMULA))
         profiles = {name: simulation.profiles[name] for name in env.profile_names}
         self.batch = BatchedMarket(env, simulation.market, profiles, networks=copies, copies=copies, seed=seed, autoreset=False)
+        limits = replace(self.batch.limits_of(0).own, uses_learned=1)  # which `size` supplies, in place of the batch
+        self.batch.set_limits(range(env.population), limits, None)
         self.minutes_left = round(env.horizon_s / INTERVAL_S)
         self.inputs = np.zeros((copies, env.population, 0))
         self._sizer = ReserveSizer(copies * env.population, is_compiled=True)

@@ -17,7 +17,7 @@ from benchmarks.study import cached, simulation_of
 from wwwserve import PolicyError, RunConfig, Simulation, configure, scenario
 from wwwserve.agents.evaluation.scoring import Seat, score
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.registry import advised_limits, advised_reserve, read_card
+from wwwserve.agents.policies.registry import advice_of, read_card
 from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.agents.training.reporting.advice import limits_for_rival, rival_with_best_limits
 from wwwserve.atomic_io import write_results
@@ -53,9 +53,9 @@ def as_advised(folder: str) -> Seat:
         card = read_card(Path(folder))
     except PolicyError as error:
         raise ArgumentTypeError(error) from None
-    if advised_reserve(card) is None:
+    if advice_of(card).reserve is None:
         raise ArgumentTypeError(f"the card in {folder} advises no reserve; let its training finish")
-    return Seat(folder, advised_limits(card), TRAINED)
+    return Seat(folder, advice_of(card).limits, TRAINED)
 
 
 def limits_of(seat: Seat) -> str:

@@ -184,7 +184,7 @@ class Node:
     def collect_quotes(self, request: str, sellers: list[Node]) -> on.QuotesReceived:
         network, record = self.network, self.record_of(request)
         asked = on.QuoteRequested(request, **self.describe(request))
-        asked.wants_congestion = self.scheduler.autoscaler.limits.checks_prices
+        asked.wants_congestion = bool(self.scheduler.autoscaler.own_limits.checks_prices)
         costs: list[float | None] = [None] * len(sellers)
         prices, congestion = [0.0] * len(sellers), [0.0] * len(sellers)
         for place, seller in enumerate(sellers):

@@ -5,11 +5,17 @@ from typing import Any
 
 from wwwserve.envs.sim.front_door import fleet_of
 from wwwserve.envs.sim.state import ProviderSpec, SimRequest, SimTables
-from wwwserve.market.autoscaler import decide, make_or_buy, reserve
+from wwwserve.market.autoscaler import decide, handover, make_or_buy, reserve
+from wwwserve.market.autoscaler.reserve_state import ProviderLimits
 from wwwserve.market.jit import jit
 
 _LEARNING_ANSWERS = 2
 """Answers over which a provider learns its engine's speed. This stands in for the fit of a node."""
+
+
+@jit
+def limits_of(world: SimTables, index: int, is_handed_over: int) -> ProviderLimits:
+    return world.limits[2 * (index - world.node[index].first) + is_handed_over]
 
 
 @jit
@@ -22,13 +28,10 @@ def set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
             node.admission = setting.admission_with_objectives
             node.tier_tpot_s[kind.tier] = kind.tpot_s * (1.0 - world.net[node.network].strictness)
     if setting.front_door == 0:
-        node.target = setting.target_attainment
-        node.headroom = setting.floor_headroom
-        node.keeps_headroom = setting.keeps_headroom
-        node.as_trained = setting.as_trained
-        node.formula_inside = setting.formula_inside
-        node.checks_prices = setting.check_prices
-        node.make_or_buy = setting.make_or_buy if world.terms[0].payment_rule else 0
+        limits = limits_of(world, index, 0)
+        node.target = limits.target
+        node.checks_prices = limits.checks_prices
+        handover.take_limits(node, limits)
 
 
 @jit

@@ -13,6 +13,7 @@ import numpy as np
 from wwwserve.envs.sim.constants import SEGMENTS
 from wwwserve.market.action import TIERS
 from wwwserve.market.answer_lengths import AnswerLengths
+from wwwserve.market.autoscaler.reserve_state import ProviderLimits
 from wwwserve.market.autoscaler.state import DEMAND, FleetDemand
 from wwwserve.market.duel import DUEL
 from wwwserve.market.engine_model import ENGINE
@@ -85,11 +86,6 @@ class SimConfig(Limits):
     admission: int  # as in market/admission.py
     admission_with_objectives: int  # likewise, for a provider whose users have ttft_s or tpot_s
     learn_profile: int
-    keeps_headroom: int  # this and the next two as in a provider's record
-    as_trained: int
-    formula_inside: int
-    make_or_buy: int
-    check_prices: int
     engine_slowdown: float  # this and the next as in the scenario
     engine_slowdown_spread: float
     max_in_flight: int  # 0 = no limit
@@ -102,6 +98,7 @@ class SimConfig(Limits):
 
 
 SIM_CONFIG = dtype_of(SimConfig)
+PROVIDER_LIMITS = dtype_of(ProviderLimits)
 
 
 class ProviderSpec:
@@ -376,6 +373,7 @@ class SimTables(Tables, Protocol):
     reward_terms: Sequence[RewardTerms]
     step_trade: Sequence[StepTrade]
     chooser: Sequence[Chooser]
+    limits: Sequence[ProviderLimits]  # for each provider of a network: its own, then those after a handover
     wake: MutableSequence[float]  # the time of each provider's next event
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
@@ -454,6 +452,7 @@ def allocate(
     tables["reward_terms"] = allocate_records(REWARD_TERMS, everyone, compiled)
     tables["step_trade"] = allocate_records(STEP_TRADE, everyone, compiled)
     tables["chooser"] = allocate_records(dtype_of(Chooser), networks, compiled)
+    tables["limits"] = allocate_records(PROVIDER_LIMITS, 2 * providers, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}
     return World(**static, **tables)

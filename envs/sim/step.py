@@ -7,6 +7,7 @@ from wwwserve.envs.sim import estimator, events, front_door
 from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.fleet_step import step_fleet
 from wwwserve.envs.sim.front_door import fleet_of
+from wwwserve.envs.sim.limits import limits_of
 from wwwserve.envs.sim.reset import reset_network
 from wwwserve.envs.sim.reward import write_rewards
 from wwwserve.envs.sim.state import MARKET_DISPATCH, SimTables
@@ -40,7 +41,8 @@ def apply_actions(world: SimTables, network: int, actions: Any) -> None:
         price = actions[index, PRICE] if has_price_head(actions) else NONE
         decide.decide(fleet_of(world, network, range(index, index + 1)), index, decide.proposal_of(commit), now)
         protocol.apply_action(world, index, accept, actions[index, FORWARD], commit, now, price)
-        handover.follow(world.node[index], world.node[index].is_outside, now)
+        node = world.node[index]
+        handover.follow(node, node.is_outside, limits_of(world, index, node.is_outside), now)
 
 
 @jit

@@ -197,24 +197,20 @@ def _front_door_values(front_door: FrontDoor | None) -> dict[str, Any]:
     return values | {"target_attainment": front_door.target if front_door else 0.0, "miss_worth_s": values["miss_worth_s"] or 5.0}
 
 
+def provider_limits_of(scenario: Scenario, dispatch: str) -> OwnerLimits:
+    """The providers of a load balancer, a central scheduler or a front door have none of their own."""
+    return scenario.limits if dispatch == "market" else OwnerLimits()
+
+
 def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
     limits = scenario.limits if dispatch in ("market", "front_door") else OwnerLimits()
     has_target = limits.target_attainment is not None
     mode = partial(admission_mode, limits.admission, rejects=limits.reject_set_back)
-    switches = "make_or_buy", "check_prices"
-    values = (
-        asdict(limits) | {"floor_headroom": limits.reserve_headroom} | {key: bool(getattr(limits, key)) for key in switches}
-        if has_target and dispatch == "market"
-        else dict.fromkeys(("learn_profile", *switches), False)
-    )
-    return (
-        limits.provider_fields()
-        | values
-        | {
-            "admission": mode(has_token_objectives=False),
-            "admission_with_objectives": mode(has_token_objectives=has_target),
-        }
-    )
+    values = asdict(limits) if provider_limits_of(scenario, dispatch).target_attainment else {"learn_profile": False}
+    return values | {
+        "admission": mode(has_token_objectives=False),
+        "admission_with_objectives": mode(has_token_objectives=has_target),
+    }
 
 
 def _wave_values(scenario: Scenario) -> dict[str, Any]:

@@ -58,9 +58,6 @@ class LearnedReserve:
                 self._tell(f"reserve: restored {history['history_s'] / 60.0:.0f} minutes of history for {name}", logging.INFO)
 
     def tick(self, engines: Mapping[str, OwnEngine]) -> None:
-        for engine in engines.values():
-            if engine.node.is_learned and (self.model is None or not learned.applies(engine.node)):  # until a reload
-                self._runner.dispatch(on.ReserveSized(engine.index, []))
         now = self._runner.clock.now()
         if any(engine.node.is_learned for engine in engines.values()):
             self.applied_s += now - self._ticked_s
@@ -76,7 +73,7 @@ class LearnedReserve:
         else:
             self.fallback = None
         is_save_due = now >= self._saved_s + learned.INTERVAL_S
-        awaiting_handover = [engine for engine in engines.values() if is_save_due and engine.node.formula_inside]
+        awaiting_handover = [engine for engine in engines.values() if is_save_due and not engine.node.uses_learned]
         if any(not engine.node.unrecorded_s for engine in due + awaiting_handover):  # an idle market adds nothing
             self._saved_s = now
             histories = {name: {key: getattr(engine.node, key) for key in _SHAPES} for name, engine in engines.items()}

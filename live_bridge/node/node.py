@@ -25,7 +25,7 @@ from live_bridge.context import NodeContext
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.fleet import EngineManager
-from live_bridge.engine.limits import make_or_buy_report, scheduler_config
+from live_bridge.engine.limits import make_or_buy_reports, scheduler_config
 from live_bridge.engine.periodic import PeriodicTasks, Round, cancel_all, every, start_rounds
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -202,7 +202,7 @@ class Node:
         self._deployment = deployment
         settings, terms, quote = deployment.settings, deployment.terms, deployment.policy.quote
         report = self.node_status.deployment = deployment.report()
-        self.node_status.make_or_buy = partial(make_or_buy_report, settings, terms)
+        self.node_status.make_or_buy = make_or_buy_reports(settings, terms)
         policy, reserve = report["policy_version"], report["reserve_version"]
         self.runner.dispatch(PolicyLoaded(policy, reserve, settings.decision_interval_s, starts_engines=is_new_policy))
         self.policy_runner.standby = deployment.standby

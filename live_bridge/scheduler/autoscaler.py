@@ -3,14 +3,16 @@
 import math
 import statistics
 from collections.abc import Container, Sequence
+from dataclasses import asdict
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import POLICY, STANDBY, OwnEngine
 from live_bridge.scheduler.tables import SELF
+from wwwserve.limits import OwnerLimits
 from wwwserve.market import capacity, payment, power, protocol
 from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD
 from wwwserve.market.autoscaler import decide, demand, forecast, handover, make_or_buy, reasons, reserve, state
-from wwwserve.market.autoscaler.reserve_state import Bills
+from wwwserve.market.autoscaler.reserve_state import OFF, Bills, ProviderLimits
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records, dtype_of
 from wwwserve.market.membership import Member
@@ -36,15 +38,10 @@ def _until_configured() -> on.LimitsConfigured:
         is_provider=False,
         protects_users=False,
         admission=0,
-        reserve_target=0.0,
-        reserve_headroom=0.0,
         own_tiers=(),
-        keeps_headroom=False,
-        make_or_buy=make_or_buy.OFF,
         never_forwards=False,
-        as_trained=False,
-        formula_inside=False,
-        checks_prices=False,
+        own=asdict(OwnerLimits().resolved().own),
+        handed_over=None,
     )
 
 
@@ -52,14 +49,23 @@ class Autoscaler:
     """Moves each engine's `power` towards its wanted state, except in a dry run. Times are market seconds."""
 
     def __init__(self, engines: list[OwnEngine]) -> None:
-        self.limits = _until_configured()
         self.recent_misses = 0  # see state.Outcomes
         self.fleets: list[FleetState] = []  # of the engines that share models and follow the policy; none without a target
         self.able: dict[int, Sequence[int]] = {}  # as in FleetState
         self._engines = engines
         self._begun_s = 0.0  # when a provider last awaited demand
         self._blocked_until_s = 0.0  # it cannot pay, or a limit of the owner keeps it from buying
+        self.configure(_until_configured())
+
+    def configure(self, limits: on.LimitsConfigured) -> None:
+        self.limits = limits
+        unpaid = {} if self._engines[0].world.terms[0].payment_rule else {"make_or_buy": OFF}
+        self.own_limits = ProviderLimits(**limits.own | unpaid)
+        self._handed_over_limits = ProviderLimits(**(limits.handed_over or limits.own) | unpaid)
         self.regroup()
+
+    def _limits_of(self, is_handed_over: int) -> ProviderLimits:
+        return self._handed_over_limits if is_handed_over else self.own_limits
 
     def regroup(self) -> None:
         """Follow a change of the limits or the engines. A fleet keeps the history of a former one with any of its engines."""
@@ -70,9 +76,6 @@ class Autoscaler:
             engine.node.admission = self.limits.admission
             engine.node.needs_evidence = int(bool(self.limits.admission))
             engine.node.ignores_outliers = 1
-            engine.node.make_or_buy = int(self.limits.make_or_buy) if engine.world.terms[0].payment_rule > 0 else make_or_buy.OFF
-            if not engine.node.make_or_buy:
-                clear_fields(engine.node, _BILLS)
             engine.write_flags()
         models = dict.fromkeys(model for engine in engines for model in engine.models)
         self.all = FleetState(
@@ -88,12 +91,11 @@ class Autoscaler:
             is_provider=self.limits.is_provider,
         )
         for node in self.all.node:  # gossip does not tell the models of one node apart
-            node.target = self.limits.reserve_target if len(self.all.replicas) <= 1 and not node.on_demand else 0.0
-            node.headroom = self.limits.reserve_headroom
-            node.keeps_headroom = int(self.limits.keeps_headroom)
-            node.as_trained = int(self.limits.as_trained)
-            node.formula_inside = int(self.limits.formula_inside)
-            node.checks_prices = int(self.limits.checks_prices)
+            node.target = self.own_limits.target if len(self.all.replicas) <= 1 and not node.on_demand else 0.0
+            node.checks_prices = self.own_limits.checks_prices
+            handover.take_limits(node, self._limits_of(node.handed_over))
+            if not node.make_or_buy:
+                clear_fields(node, _BILLS)
             if not node.target:
                 node.in_reserve = node.must_start = 0
                 node.credit_shortage = 0.0
@@ -180,7 +182,7 @@ class Autoscaler:
 
     def _warm_up(self, engine: OwnEngine, wanted: Sequence[int]) -> Sequence[int]:
         """The reserve's mask makes a young market trade. An engine outside the reserve trades as its policy wants."""
-        if not self.limits.reserve_target:
+        if not self.own_limits.target:
             return power.WARM_UP_ACTION
         if not engine.node.target:
             return wanted[ACCEPT], wanted[FORWARD], power.START
@@ -198,7 +200,8 @@ class Autoscaler:
 
     def hand_over(self, engines: Container[int], now: float) -> None:
         for engine in self._engines:
-            handover.follow(engine.node, int(engine.index in engines), now)
+            is_outside = int(engine.index in engines)
+            handover.follow(engine.node, is_outside, self._limits_of(is_outside), now)
 
     def doubt_demand(self, engines: Sequence[OwnEngine], until_s: float) -> None:
         for engine in engines:
@@ -238,7 +241,7 @@ class Autoscaler:
 
     def record_end(self, able: Sequence[OwnEngine], arrival_s: float, now: float, *, missed: bool) -> list[on.Command]:
         """Record the end of an own request. Under a target it counts only if a fleet can execute it: others are beyond its help."""
-        for engine in able if self.limits.reserve_target else ():
+        for engine in able if self.own_limits.target else ():
             reserve.record_outcome(engine.node, missed)
         if fleet := self.fleet_of(able):
             demand.record_outcome(fleet.demand, self.limits, arrival_s, missed)

@@ -111,13 +111,13 @@ class OwnEngine:
         """What sizes the market's reserve now. A formula that asks for less than the demand is only a fallback."""
         if self.node.is_learned:
             return LEARNED
-        return FALLBACK if 0.0 < reserve.formula_headroom(self.node) < 1.0 else FORMULA
+        return FALLBACK if 0.0 < self.node.headroom < 1.0 else FORMULA
 
     def decider(self) -> str:
         """Name what has just started or released it. A reserve releases nothing itself: it allows the policy to."""
         node, reason = self.node, self._reason
         rule = LEARNED_RESERVE if node.is_learned else self.reserve_rule
-        if node.is_learned and node.keeps_headroom:
+        if node.is_learned and node.min_headroom:
             rule += " with capacity.headroom"
         chooser = STANDBY if self.is_switched_by_standby else POLICY
         if reason == reasons.POLICY_RELEASE and node.target:

@@ -400,15 +400,10 @@ class LimitsConfigured:
     is_provider: bool  # as in FleetState
     protects_users: bool  # it declines peers' work that would make its own users late
     admission: int  # as in market/admission.py
-    reserve_target: float  # of a provider that keeps the market's reserve, also if it never releases; 0 = it does not
-    reserve_headroom: float
     own_tiers: Sequence[int]  # protected even before their first request
-    keeps_headroom: bool  # as in the provider's record
-    make_or_buy: int  # likewise
     never_forwards: bool  # the owner has fixed that level, which the reserve's mask may hide from decisions
-    as_trained: bool  # this and the next two as in the provider's record
-    formula_inside: bool
-    checks_prices: bool
+    own: dict[str, Any]  # the fields of ProviderLimits; a provider with a target keeps the reserve, also if it never releases
+    handed_over: dict[str, Any] | None  # likewise, while the default provider decides; None = it never does
 
 
 @dataclass(slots=True)

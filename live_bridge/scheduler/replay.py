@@ -50,6 +50,7 @@ from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTabl
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.market.autoscaler.reserve_state import ProviderLimits
 from wwwserve.market.autoscaler.state import FleetState
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
@@ -57,7 +58,7 @@ from wwwserve.market.tables import World
 
 STATE = (
     *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
-    *(OwnEngine, OwnEngines, Placement, Autoscaler, LimitsConfigured, FleetState),
+    *(OwnEngine, OwnEngines, Placement, Autoscaler, LimitsConfigured, ProviderLimits, FleetState),
     *(RequestTable, MarketRouter, PeerOnlyRouter, Hosting, Duels),
     *(DemandRefunds, FleetAccount, OriginAccount, ShapeAccount, SampleWeights, Charge, Shape),
 )

@@ -209,7 +209,7 @@ class SchedulerView:
 
     def checks_prices(self) -> bool:
         scheduler = self._scheduler
-        return scheduler.autoscaler.limits.checks_prices and bool(scheduler.config.terms.payment)
+        return bool(scheduler.autoscaler.own_limits.checks_prices and scheduler.config.terms.payment)
 
     def wants_learned_quote(self, request: str) -> bool:
         slot = self._scheduler.slots.get(request)

@@ -32,7 +32,7 @@ from live_bridge.config import (
 from live_bridge.engine.description import UNSTATED
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved
-from live_bridge.engine.limits import make_or_buy_report
+from live_bridge.engine.limits import make_or_buy_reports
 from live_bridge.engine.log_files import last_lines
 from live_bridge.engine.monitor import EngineMonitor, engine_key, monitor_of
 from live_bridge.engine.pool import EnginePool
@@ -600,7 +600,7 @@ class Doctor:
     async def buying(self) -> str:
         """Say whether the make-or-buy limit applies."""
         report = (self._status or {}).get("make_or_buy")
-        report = report or make_or_buy_report(self._settings, load_terms(self._settings.market), is_handed_over=False)
+        report = report or make_or_buy_reports(self._settings, load_terms(self._settings.market))[0]
         return f"the make-or-buy limit {'applies' if report['applies'] else 'does not apply'}, since {report['reason']}"
 
     async def reserve(self) -> str:

@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from wwwserve import ConfigError, RunConfig, configure
-from wwwserve.agents.policies.handover import was_trained_under_limits
+from wwwserve.agents.policies.registry import advice_of
 from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.envs.mixture import markets_of
 
@@ -22,7 +22,7 @@ def test_half_of_the_markets_and_the_quote_search_have_a_nodes_limits_but_the_ca
     assert (free.networks, free.scenario.limits.target_attainment) == (limited.networks, None)
     assert limited.scenario.limits == search.env.limits and search.env.limits.as_trained
     assert (free.world.net["base_key"] != limited.world.net["base_key"]).all()
-    assert not was_trained_under_limits({"config": asdict(run)})
+    assert not advice_of({"config": asdict(run)}).was_trained_under_limits
 
 
 def test_a_learner_of_ones_own_gets_the_whole_batch_of_0_16_0():

@@ -44,7 +44,13 @@ UNLIMITED_PROVIDER = PROVIDER | {"capacity.miss_cost": 0.005}
 
 def limits(settings=None, **changes):
     """Those of a node with these settings, by default a router, and then with some fields changed."""
-    return replace(limits_for(node_settings(None, settings or {})), **changes)
+    return changed(limits_for(node_settings(None, settings or {})), **changes)
+
+
+def changed(event, **changes):
+    """Change fields of LimitsConfigured, or of the provider's own limits in it."""
+    own = {key: changes.pop(key) for key in event.own.keys() & changes.keys()}
+    return replace(event, own=event.own | own, **changes)
 
 
 _router_limits = cache(limits)
@@ -119,7 +125,7 @@ def engine_client_with(answer):
 class ReserveNode:
     def __init__(self):
         self.scheduler, self.now = scheduler(peers=("ann",), terms=load_terms("open")), 0.0
-        self.tell(limits(PROVIDER, min_attainment=0.0, reserve_headroom=1.1))
+        self.tell(limits(PROVIDER, min_attainment=0.0, headroom=1.1))
         self.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
 
     def tell(self, event):

@@ -116,6 +116,7 @@ def test_a_named_policy_hands_over_to_the_default_provider(line: str, hands_over
 
 
 LIMITS = {"make_or_buy": "true", "check_prices": "true", "target_attainment": "0.99", "reserve": "learned"}
+TRAINED_LIMITS = LIMITS | {"as_trained": "true", "make_or_buy": "advised"}
 
 
 @pytest.mark.parametrize(
@@ -126,12 +127,12 @@ LIMITS = {"make_or_buy": "true", "check_prices": "true", "target_attainment": "0
         ("ppo_wwwserve", "", False, {}),
         ("ppo_provider_v4", "", True, LIMITS),
         ("tuned_pricing_rule", "", True, LIMITS),
-        ("tuned_pricing_rule", "--as-trained", True, LIMITS | {"as_trained": "true"}),
-        ("ppo_elastic", "", True, LIMITS | {"as_trained": "true"}),
+        ("tuned_pricing_rule", "--as-trained", True, TRAINED_LIMITS),
+        ("ppo_elastic", "", True, TRAINED_LIMITS),
         ("ppo_elastic", "env.limits.as_trained=false", True, {}),
-        ("ppo_router", "", True, LIMITS | {"reserve": "fallback", "as_trained": "true"}),
+        ("ppo_router", "", True, TRAINED_LIMITS | {"reserve": "fallback"}),
         ("ppo_router", "node.capacity.as_trained=false", True, LIMITS | {"reserve": "fallback"}),
-        ("ppo_router", "node.capacity.reserve=learned", True, LIMITS | {"as_trained": "true"}),
+        ("ppo_router", "node.capacity.reserve=learned", True, TRAINED_LIMITS),
         ("ppo_router", "node.capacity.miss_worth_s=9", True, {}),
     ],
 )
@@ -190,7 +191,7 @@ def test_a_node_takes_objectives_limits_and_rate_from_the_card() -> None:
     assert {key: getattr(settings.capacity, key) for key in limits} == limits
     assert (settings.slo_s.flex, settings.ttft_s.priority, settings.decision_interval_s) == (90, 4, 10)
     assert settings.ledger.credits_per_unit == pytest.approx(50)
-    assert not limits_for(settings).as_trained  # it learned under these limits
+    assert limits_for(settings).own["discounts_prices"]  # it learned under these limits
     own = served(f"--policy {policy} slo_s.flex=200 slo_s.priority=null capacity.target_attainment=0.9")
     assert (own.slo_s.flex, own.ttft_s.priority, own.capacity.target) == (200, None, 0.9)
 

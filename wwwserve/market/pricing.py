@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from wwwserve.market import capacity
 from wwwserve.market.action import ALL_TIERS, MARKUP_S, PRICE_LEVELS, TIERS
-from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER, ON
+from wwwserve.market.autoscaler.reserve_state import ON
 from wwwserve.market.jit import jit
 from wwwserve.market.membership import ALIVE, Member, serves
 from wwwserve.market.provider import Provider, up_to
@@ -75,14 +75,9 @@ def survey(
 
 
 @jit
-def is_bound_by_make_or_buy(node: Provider) -> bool:
-    return node.make_or_buy == ON or (node.make_or_buy == AFTER_HANDOVER and node.handed_over == 1)
-
-
-@jit
 def has_expensive_peers(node: Provider) -> bool:
     """Whether gossip shows high prices to a buyer that judges neither asks nor bills."""
-    if node.checks_prices == 1 or is_bound_by_make_or_buy(node):
+    if node.checks_prices == 1 or node.make_or_buy == ON:
         return False
     return node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
 

@@ -18,7 +18,6 @@ from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.envs.config_files import Simulation
 from wwwserve.games import OPEN
-from wwwserve.limits import ADVISED
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
 Results = dict[Seat, Scores]
@@ -123,7 +122,7 @@ def rival_with_best_limits(run: RunSettings) -> Seat:
 
 
 def leaves_make_or_buy_open(run: RunSettings) -> bool:
-    return run.env.limits.make_or_buy in (None, ADVISED)
+    return not isinstance(run.env.limits.make_or_buy, bool)
 
 
 def _advise_make_or_buy(simulation: Simulation, seat: Seat, episodes: int) -> tuple[bool, str]:

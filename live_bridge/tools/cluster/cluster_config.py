@@ -31,9 +31,8 @@ from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, wit
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.errors import warn_once
-from wwwserve.limits import ADVISED
+from wwwserve.limits import as_on_a_node
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.reserve import HEADROOM
 
 USUAL_PREDICTOR = {"length_predictor": None, "length_forecast_sigma": 0.5}
 """As in conf/env/_base.yaml."""
@@ -461,15 +460,16 @@ def _config_of(i: int, episode: Episode, policy: str, folder: Path, stage: Clust
 
 def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     """Return the settings that give a node the limits of its simulated provider."""
-    limits = {"as_trained": False, **spec.limits}
+    limits = {"as_trained": False, **as_on_a_node(spec.limits)}
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
-        if settings.setdefault("capacity.make_or_buy", False) == ADVISED:
-            settings["capacity.make_or_buy"] = None
+        settings.setdefault("capacity.make_or_buy", False)
         settings.setdefault("capacity.check_prices", False)
-    if "reserve" in limits and limits["headroom"] == HEADROOM:  # on a node, it would count as the owner's lower bound
-        del settings["capacity.headroom"]
+        if "reserve" not in limits:  # a node keeps the formula only if its headroom is set
+            settings["capacity.headroom"] = spec.limits.get("headroom")
+        elif limits["headroom"] is None:
+            del settings["capacity.headroom"]
     if limits.get("as_trained"):  # what the twin does not have, the node must not take from a card
         objectives = (f"{key}.{tier}" for key in ("ttft_s", "tpot_s") for tier in TIER_NAMES)
         settings = dict.fromkeys(("capacity.headroom", *objectives)) | settings

@@ -13,7 +13,7 @@ from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler import events as on
 from tests.live_bridge.engine.machines import Machine, virtual_node
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
-from tests.live_bridge.schedulers import STAKE, ReserveNode
+from tests.live_bridge.schedulers import STAKE, ReserveNode, changed
 from wwwserve.conf import ConfigError
 from wwwserve.limits import OwnerLimits
 from wwwserve.market.market_config import MICRO
@@ -49,6 +49,7 @@ def test_the_formula_applies_until_there_is_history_which_survives_a_restart(tmp
     restarted = LearnedNode(tmp_path)
     assert restarted.runs_after(200, demand=400.0)
     restarted.reserve.model = None  # as after a reload with capacity.reserve=formula
+    restarted.tell(changed(restarted.scheduler.autoscaler.limits, uses_learned=0))
     assert not restarted.runs_after(400, demand=400.0)
 
 
@@ -97,7 +98,7 @@ async def test_the_fallback_has_the_simulators_headroom_and_its_own_name(tmp_pat
     limits = {"target_attainment": 0.99, "reserve": "fallback"}
     async with virtual_node(tmp_path, Machine("a"), miss_cost=0.01, **limits) as node:
         [engine] = node.runner.scheduler.engines
-        assert (engine.node.headroom, engine.reserve_rule) == (OwnerLimits(**limits).reserve_headroom, "fallback")
+        assert (engine.node.headroom, engine.reserve_rule) == (OwnerLimits(**limits).resolved().own.headroom, "fallback")
         assert not any("headroom" in event for event in node.events)
 
 

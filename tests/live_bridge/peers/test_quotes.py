@@ -22,7 +22,7 @@ from live_bridge.scheduler.replay import replay
 from live_bridge.scheduler.user_quote import register
 from tests.live_bridge.fake_peers import BODY, PEER
 from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, steady
-from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, changed, context, engine_client_with, memory_books, runner_of, scheduler
 from wwwserve.market.forecast import forecast_output
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
@@ -221,7 +221,7 @@ async def test_a_buyer_that_checks_prices_asks_for_the_congestion_and_ignores_an
         runner_of(scheduler(terms=load_terms("open"))),
         AsyncMock(return_value=(200, {"cost": 0.5, "congestion": stated})),
     )
-    runner.dispatch(replace(runner.scheduler.autoscaler.limits, checks_prices=True))
+    runner.dispatch(changed(runner.scheduler.autoscaler.limits, checks_prices=True))
     exchange, congestion = (
         quotes.QuoteExchange(context(runner=runner), Mock(call=call), Mock(describe=lambda *_: {}), Mock(), []),
         {},

@@ -33,7 +33,7 @@ from tests.live_bridge.observability.helpers import samples
 from tests.live_bridge.schedulers import PATIENT, PROFILE, ReserveNode, context, news, runner_of, scheduler
 from wwwserve.agents.policies.handover import Standby
 from wwwserve.agents.policies.registry import read_card
-from wwwserve.market.pricing import is_bound_by_make_or_buy
+from wwwserve.market.autoscaler.reserve_state import ON
 
 STEP_S, SEED = 20, 7
 TRAINED_START_S, SLOW_START_S = 10.0, 100.0
@@ -143,7 +143,7 @@ async def test_a_handover_and_its_end_are_reported_and_the_learned_reserve_appli
 async def test_a_card_lifts_the_make_or_buy_limit_only_while_its_policy_decides_and_the_owner_agrees(node):
     def status():
         report = node.node_status.state()["make_or_buy"]
-        assert report["applies"] == is_bound_by_make_or_buy(node.engine.node)
+        assert report["applies"] == (node.engine.node.make_or_buy == ON)
         return f"{report['applies']}: {report['reason']}"
 
     assert status().startswith("True: that is the default")

@@ -1,13 +1,13 @@
 """A buyer whose policy always wants to release, beside one seller whose gossip always shows a fair markup."""
 
-from dataclasses import asdict, replace
+from dataclasses import asdict
 
 import pytest
 
 from live_bridge.engine.limits import limits_for
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
-from tests.live_bridge.schedulers import PATIENT, PROFILE, ReserveNode
+from tests.live_bridge.schedulers import PATIENT, PROFILE, ReserveNode, changed
 from wwwserve.market import pricing, quotes
 from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.market_config import MICRO
@@ -25,7 +25,7 @@ class Buyer(ReserveNode):
         assert not self.runs_after(300)
 
     def set_limit(self, is_on):
-        self.tell(replace(self.scheduler.autoscaler.limits, make_or_buy=is_on))
+        self.tell(changed(self.scheduler.autoscaler.limits, make_or_buy=is_on))
 
     def buys(self, price, tokens=100, name="r"):
         """Send a request, and return whether it goes to the seller."""
@@ -149,4 +149,4 @@ def test_gossiped_markups_do_not_move_the_limit():
     ],
 )
 def test_the_limit_is_on_by_default_for_providers_with_a_target(settings, is_on):
-    assert limits_for(node_settings(None, {"market": "open"} | settings)).make_or_buy == is_on
+    assert limits_for(node_settings(None, {"market": "open"} | settings)).own["make_or_buy"] == is_on

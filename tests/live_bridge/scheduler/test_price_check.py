@@ -1,14 +1,12 @@
 """A buyer's target discounts a fair price. Overcharge and congestion count in full, whatever the seller reports."""
 
-from dataclasses import replace
-
 import pytest
 
 from live_bridge.engine.limits import limits_for
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.routing import believed_total
-from tests.live_bridge.schedulers import PATIENT, ReserveNode
+from tests.live_bridge.schedulers import PATIENT, ReserveNode, changed
 from wwwserve.limits import OwnerLimits, node_defaults
 from wwwserve.market import payment, pricing, quotes
 
@@ -20,7 +18,7 @@ WEIGHT = 0.2
 class Trader(ReserveNode):
     def __init__(self, **limits):
         super().__init__()
-        self.tell(replace(self.scheduler.autoscaler.limits, **{"checks_prices": True} | limits))
+        self.tell(changed(self.scheduler.autoscaler.limits, **{"checks_prices": True} | limits))
         self.tell(on.EngineConfigured(0, 0.001, True, 100.0, ["m"], market_cost_per_s=0.001))
         self.world = self.scheduler.world
 
@@ -85,7 +83,7 @@ def test_a_provider_counts_its_own_overcharge_in_full():
 def test_a_seller_states_its_congestion_whatever_its_limits():
     cost, congestion = Trader().answer(wants_congestion=True)
     assert congestion > 0.0
-    assert Trader(as_trained=True, checks_prices=False).answer(wants_congestion=True) == (cost, congestion)
+    assert Trader(discounts_prices=False, checks_prices=False).answer(wants_congestion=True) == (cost, congestion)
     assert Trader().answer(wants_congestion=True, has_fixed_price=True) == pytest.approx((cost + congestion, 0.0))
 
 
@@ -95,8 +93,8 @@ def test_a_buyer_that_does_not_ask_for_the_congestion_gets_the_quote_of_0_15_0()
 
 
 def test_nodes_and_their_predictions_check_prices_but_a_scenario_with_its_own_target_does_not():
-    assert limits_for(node_settings(None, {"market": "open"})).checks_prices
-    assert not limits_for(node_settings(None, {"market": "open", "capacity.check_prices": False})).checks_prices
+    assert limits_for(node_settings(None, {"market": "open"})).own["checks_prices"]
+    assert not limits_for(node_settings(None, {"market": "open", "capacity.check_prices": False})).own["checks_prices"]
     assert node_defaults({"target_attainment": 0.9})["check_prices"] and OwnerLimits(as_trained=True).check_prices
     assert not OwnerLimits(target_attainment=0.99, as_trained=True).check_prices
     assert "check_prices" not in node_defaults({"check_prices": False})

@@ -99,7 +99,7 @@ def test_serve_compare_and_score_get_the_same_limits(tmp_path, monkeypatch, poli
     make_batch = Mock(side_effect=InterruptedError)
     monkeypatch.setattr("wwwserve.agents.evaluation.scoring.make_batch", make_batch)
     simulation = Simulation(env=replace(setup.scenario, limits=OwnerLimits(**in_scenario)), market=setup.terms)
-    make_or_buy = given.get("capacity.make_or_buy", True)  # none of these cards advises against it
+    make_or_buy = given.get("capacity.make_or_buy")
     seat = Seat(policy, {"reserve": reserve, "as_trained": serve.capacity.as_trained, "make_or_buy": make_or_buy})
     with pytest.raises(InterruptedError):
         score(simulation, seat, 1, 0)

@@ -89,7 +89,7 @@ def has_history(node: Provider) -> bool:
 
 @jit
 def applies(node: Provider) -> bool:
-    return node.target > 0.0 and (node.formula_inside == 0 or node.handed_over == 1)
+    return node.target > 0.0 and node.uses_learned == 1
 
 
 @jit

@@ -7,12 +7,11 @@ and work in seconds of the engine at full goodput, so a price of 1 is what the w
 import math
 
 from wwwserve.market import payment
-from wwwserve.market.autoscaler.reserve_state import OFF
+from wwwserve.market.autoscaler.reserve_state import OFF, ON
 from wwwserve.market.autoscaler.routing import is_cautious
 from wwwserve.market.decoding import Engine
 from wwwserve.market.jit import jit
 from wwwserve.market.market_config import MICRO, Terms
-from wwwserve.market.pricing import is_bound_by_make_or_buy
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.provider import RELEASED, Provider
 from wwwserve.market.queues import NONE, Request
@@ -146,7 +145,7 @@ def update(node: Provider, span_s: float) -> None:
     node.high_price_s = node.high_price_s + span_s if paid > _HIGH_PRICE else 0.0
     loses_money = node.lasting_loss_s > _TOLERATED_LASTING_LOSS_S or (paid > _HIGH_PRICE and node.loss_s > tolerated_s)
     is_flooded = node.high_price_s > _FLOODING_S and is_cautious(node) and node.delegated_in > 0
-    if not is_bound_by_make_or_buy(node) or paid <= (_FAIR_PRICE if node.lasting_loss_s > 0.0 else 0.9 * _HIGH_PRICE):
+    if node.make_or_buy != ON or paid <= (_FAIR_PRICE if node.lasting_loss_s > 0.0 else 0.9 * _HIGH_PRICE):
         node.overpays = 0
     elif loses_money or is_flooded:
         node.overpays = 1

@@ -80,20 +80,14 @@ def _formula_tps(node: Provider, headroom: float) -> float:
 
 
 @jit
-def formula_headroom(node: Provider) -> float:
-    """A thin reserve suits only the policy that was trained for it, and not the default provider."""
-    return max(node.headroom, HEADROOM) if node.handed_over == 1 and node.keeps_headroom == 0 else node.headroom
-
-
-@jit
 def _required_tps(node: Provider) -> float:
     """The capacity needed for the demand one cold start ahead."""
     if node.market_age_s == 0.0:
         return 0.0
     if node.is_learned == 0:
-        return _formula_tps(node, formula_headroom(node))
+        return _formula_tps(node, node.headroom)
     learned_tps = learned.required_tps(node, _formula_tps(node, HEADROOM), _target_margin(node))
-    return max(learned_tps, _formula_tps(node, node.headroom)) if node.keeps_headroom == 1 else learned_tps
+    return max(learned_tps, _formula_tps(node, node.min_headroom)) if node.min_headroom > 0.0 else learned_tps
 
 
 @jit

@@ -1,5 +1,6 @@
-"""The part of a provider's record that the market's reserve keeps; all zero unless it trades under a target."""
+"""The part of a provider's record that the market's reserve keeps. It matters only under a target."""
 
+from dataclasses import dataclass
 from typing import Annotated
 
 from wwwserve.market.action import TIERS
@@ -12,8 +13,21 @@ OUTPUT_NAMES = "load", "formula", "hysteresis"
 """What the learned reserve scales."""
 ORDER_REVERSAL, SLOW_ENGINE_HOLD, FORCED_ROUTING, MISS_FEEDBACK, DISTRUST, DEFERRED_PATIENCE = 1, 2, 4, 8, 16, 32
 """Mechanisms, as bits of `Reserve.disabled`."""
-OFF, ON, AFTER_HANDOVER = range(3)
-"""When the make-or-buy limit applies. The last keeps its books all along, so that it applies in full from a handover on."""
+OFF, ON, WATCHES = range(3)
+"""States of the make-or-buy limit. The last only keeps its books, so that it applies in full once it is turned on."""
+
+
+@dataclass
+class ProviderLimits:
+    """The limits in force on a provider's policy. `resolve` in wwwserve/limits.py makes them from an owner's settings."""
+
+    target: float  # for attainment; 0 = none, and no reserve
+    headroom: float  # of the formula
+    min_headroom: float  # the formula with this headroom is a lower bound of the learned reserve; 0 = none
+    uses_learned: int  # 1: the learned reserve applies once it has a history
+    discounts_prices: int  # 1: the target shifts routing away from misses; 0: prices count in full, and limits only veto
+    checks_prices: int  # 1: only the fair part of an ask is discounted
+    make_or_buy: int  # OFF, ON or WATCHES
 
 
 class History:
@@ -36,7 +50,6 @@ class History:
 class Bills:
     """What the make-or-buy limit remembers, in the units of make_or_buy.py."""
 
-    make_or_buy: int  # OFF, ON or AFTER_HANDOVER
     own_load: float  # share of the engine that the requests of local users would take
     peak_own_load: float
     recent_prices_s: float  # fading sum of bills and asks
@@ -50,9 +63,7 @@ class Bills:
     must_make: int  # 1: its engine has to run
 
 
-class Reserve(History, Bills):
-    target: float  # for attainment
-    headroom: float
+class Reserve(ProviderLimits, History, Bills):
     in_reserve: int  # 1: it may neither release its engine nor stop selling
     must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
     must_start: int
@@ -78,10 +89,6 @@ class Reserve(History, Bills):
     required_tps: float  # the reserve
     is_learned: int  # 1: `scale` sizes the reserve; 0: the formula does
     sized_s: float  # when the learned reserve was last queried
-    keeps_headroom: int  # 1: the owner has set `headroom`, so the formula is a lower bound
-    as_trained: int  # 1: while its own policy decides, prices count in full and the forward level is not capped
-    formula_inside: int  # 1: the learned reserve applies only after a handover
     handed_over: int  # 1: the default provider decides in place of its policy
     is_outside: int  # 1: a simulated provider hands over after its next decision
-    checks_prices: int  # 1: its target discounts only the fair part of an ask
     disabled: int  # mechanisms that an ablation turns off (benchmarks.reserve)

@@ -16,8 +16,8 @@ from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.sim import transport
+from wwwserve.limits import CardAdvice
 from wwwserve.market import power, quotes
-from wwwserve.market.autoscaler.reserve_state import AFTER_HANDOVER
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.provider import RELEASED
 
@@ -57,7 +57,7 @@ def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=F
     shipped = wwwserve.load(policy or settings[0].policy)
     batch.set_quote(shipped.quote)
     if handover_step is not None:
-        batch.write_providers({"make_or_buy": np.full(4, AFTER_HANDOVER)})
+        batch.set_limits(range(4), *batch.limits_under(CardAdvice(make_or_buy=False)))
     counts = Counter()
     with pytest.MonkeyPatch.context() as patch:
         for difference in differences:
