@@ -194,10 +194,3 @@ def draw_request(w: SimTables, g: int, request: SimRequest, now: float) -> None:
         request.forecast_tokens = min(max(forecast, 1), request.max_tokens)
     if kind.turns > 0.0 and spec.trace_count == 0:
         plan_next_turn(w, g, request, now)
-
-
-@jit
-def set_wake(w, g):
-    """Update the next event time of provider g."""
-    driver = w.driver[g]
-    w.wake[g] = min(min(driver.arrival_next_s, w.node[g].engine_next_s), min(driver.gossip_next_s, driver.churn_next_s))

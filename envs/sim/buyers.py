@@ -3,10 +3,10 @@
 import math
 
 from wwwserve.envs.demand.sessions import remember_host
-from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import limits
 from wwwserve.envs.sim.requests import fail_request, record_sale
 from wwwserve.envs.sim.state import Chooser, SimRequest, SimTables
+from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market import capacity, payment, protocol, provider, quotes
 from wwwserve.market.jit import jit
 from wwwserve.market.membership import serves

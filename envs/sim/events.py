@@ -1,13 +1,14 @@
 """The event loop that markets and fleets share: arrivals, messages, engines, gossip and churn, in order of time."""
 
 from wwwserve.envs.demand.sessions import NEXT_TURN, recall_host
-from wwwserve.envs.demand.workload import draw_request, next_arrival_s, set_wake
+from wwwserve.envs.demand.workload import draw_request, next_arrival_s
 from wwwserve.envs.sim import buyers, front_door
 from wwwserve.envs.sim.central import schedule
 from wwwserve.envs.sim.membership import gossip_round, join_or_crash, reclaim_lost
 from wwwserve.envs.sim.requests import expire_deadlines, fail_request, open_request
 from wwwserve.envs.sim.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.sim.transport import deliver, run_engine
+from wwwserve.envs.sim.wake import first_awake, rank_all, set_wake
 from wwwserve.market import capacity, ledger, power, protocol, provider
 from wwwserve.market.autoscaler import decide
 from wwwserve.market.jit import jit
@@ -106,24 +107,13 @@ def _on_wake(w, g):
 
 
 @jit
-def _first_awake(wake, first, providers):
-    """The provider with the earliest event."""
-    best = first
-    soonest = wake[first]
-    for g in range(first + 1, first + providers):
-        when = wake[g]
-        best = g if when < soonest else best
-        soonest = min(when, soonest)
-    return best
-
-
-@jit
 def run_until(world: SimTables, network: int, until: float) -> None:
     """Handle all events of a network before `until` (s), in order of time."""
     setting, net = world.setting[0], world.net[network]
     earliest_message = network * setting.events
+    rank_all(world, network)
     while True:
-        index = _first_awake(world.wake, network * setting.providers, net.present)
+        index = first_awake(world, network)
         soonest = world.wake[index]
         if net.events > 0 and world.event[earliest_message].time_s <= soonest:
             if world.event[earliest_message].time_s >= until:

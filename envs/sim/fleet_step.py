@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import estimator, events, front_door
 from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.reward import write_rewards
 from wwwserve.envs.sim.state import SimTables
 from wwwserve.envs.sim.transport import run_engine
+from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market.action import ACCEPT
 from wwwserve.market.jit import jit
 

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from wwwserve.envs.demand.sessions import remember_host
-from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim.state import SimRequest, SimTables
+from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market import capacity, engine_model, membership, protocol, provider
 from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, TIERS
 from wwwserve.market.autoscaler import decide, demand, placement, reasons

@@ -1,7 +1,7 @@
 """Starts an episode: draws the providers' hardware, demand and availability, and resets all state."""
 
 from wwwserve.envs.demand.wave import draw_wave
-from wwwserve.envs.demand.workload import next_arrival_s, set_wake, switch_burst
+from wwwserve.envs.demand.workload import next_arrival_s, switch_burst
 from wwwserve.envs.sim import estimator, fleets
 from wwwserve.envs.sim.balancers import assign_pools
 from wwwserve.envs.sim.constants import OF_CAPACITY, OF_GOODPUT
@@ -9,6 +9,7 @@ from wwwserve.envs.sim.front_door import open_front_door
 from wwwserve.envs.sim.limits import set_limits
 from wwwserve.envs.sim.membership import empty_engine, next_churn_s
 from wwwserve.envs.sim.state import PROVIDER_SIM, ProviderSpec, Rent, SimTables
+from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market import ledger, membership, power, protocol, provider
 from wwwserve.market.action import TIERS, middle_price
 from wwwserve.market.capacity import LOT_SPREAD

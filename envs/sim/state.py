@@ -375,6 +375,7 @@ class SimTables(Tables, Protocol):
     chooser: Sequence[Chooser]
     limits: Sequence[ProviderLimits]  # for each provider of a network: its own, then those after a handover
     wake: MutableSequence[float]  # the time of each provider's next event
+    earliest: MutableSequence[int]  # a tournament over `wake`; see wake.py
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
     dollars: MutableSequence[float]
@@ -455,4 +456,5 @@ def allocate(
     tables["limits"] = allocate_records(PROVIDER_LIMITS, 2 * providers, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}
+    tables |= {name: np.zeros(everyone, np.int64) if compiled else [0] * everyone for name in ("stake_sums", "earliest")}
     return World(**static, **tables)

@@ -2,7 +2,6 @@
 
 from typing import Any
 
-from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import estimator, events, front_door
 from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.fleet_step import step_fleet
@@ -12,6 +11,7 @@ from wwwserve.envs.sim.reset import reset_network
 from wwwserve.envs.sim.reward import write_rewards
 from wwwserve.envs.sim.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.sim.transport import run_engine
+from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market import protocol
 from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE, has_price_head
 from wwwserve.market.autoscaler import decide, handover

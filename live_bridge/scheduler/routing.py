@@ -341,8 +341,9 @@ class PeerOnlyRouter:
         accounts, rows = [w.account[index] for index in candidates], [w.row[index] for index in candidates]
         chance, least = next_uniform(w, SELF, MARKET), w.terms[0].min_stake_micro
         drawn = self._take_cheapest(r, candidates, now)
-        if drawn == NONE:
-            drawn = selection.sample_by_stake(accounts, rows, 0, 0, len(candidates), (), 0, least, record.tier, chance)
+        if drawn == NONE and candidates:
+            selection.sum_stakes(w.stake_sums, accounts, rows, range(len(candidates)), 0, least, record.tier)
+            drawn = selection.sample_by_stake(w.stake_sums, range(len(candidates)), chance)
         if drawn != NONE:
             record.offered_s = now
         elif others := [k for k, row in enumerate(rows) if row.status == membership.ALIVE]:

@@ -223,6 +223,7 @@ class PeerTable:
             w.row.extend(allocate_records(MEMBER, 1))
             w.reputation.extend(allocate_records(REPUTATION, 1))
             w.account.extend(allocate_records(ACCOUNT, 1))
+            w.stake_sums.append(0)
             w.row[index].status = membership.DEAD
             w.setting[0].providers = len(self.ids)
             w.terms[:] = to_record(self._terms, len(self.ids))

@@ -32,8 +32,11 @@ def market(stakes: list[int], status: list[int] | None = None, hosts: list[list[
 
 def draw(accounts: Any, rows: Any, excluded: list[int], u: float, bond: int = 0, tier: int = ANY_TIER) -> int:
     """Draw one peer of a network that fills both tables."""
-    listed = np.array([*excluded, 0], np.int64)
-    return int(selection.sample_by_stake(accounts, rows, 0, 0, len(accounts), listed, len(excluded), bond, tier, u))
+    sums, peers = np.zeros(len(accounts), np.int64), range(len(accounts))
+    selection.sum_stakes(sums, accounts, rows, peers, 0, bond, tier)
+    for peer in excluded:
+        selection.exclude(sums, peers, peer)
+    return int(selection.sample_by_stake(sums, peers, u))
 
 
 def draw_three(accounts: Any, rows: Any, uniforms: list[float]) -> tuple[int, ...]:
@@ -114,9 +117,10 @@ def test_a_uniform_next_to_one_draws_the_last_peer_with_stake() -> None:
 
 def test_networks_and_peer_tables_are_found_by_their_first_record() -> None:
     accounts, rows = market([9, 9, 1, 0], [membership.DEAD, membership.DEAD, membership.ALIVE, membership.ALIVE])
-    listed = np.zeros(1, np.int64)
-    assert selection.sample_by_stake(accounts, rows, 2, 2, 2, listed, 0, 0, ANY_TIER, 0.5) == 2
-    assert selection.sample_by_stake(accounts, rows, 0, 2, 2, listed, 0, 0, ANY_TIER, 0.75) == 1
+    sums = np.zeros(4, np.int64)
+    for peers, u, drawn in (range(2, 4), 0.5, 2), (range(2), 0.75, 1):
+        selection.sum_stakes(sums, accounts, rows, peers, 2, 0, ANY_TIER)
+        assert selection.sample_by_stake(sums, peers, u) == drawn
 
 
 def test_a_bond_leaves_the_chances_of_those_who_have_it_as_they_are() -> None:

@@ -8,7 +8,7 @@ differs  judges are never duellists; a tie moves nothing, as in the paper; a sha
 import math
 from typing import Annotated
 
-from wwwserve.market.jit import Int32, dtype_of, jit
+from wwwserve.market.jit import dtype_of, jit
 from wwwserve.market.ledger import slash, take_stake
 
 JUDGES = 3
@@ -38,7 +38,6 @@ class Duel:
     generation: int  # incremented each time the slot is used, so that late messages are ignored
     judge: Annotated[list[int], JUDGES]
     vote: Annotated[list[int], JUDGES]
-    excluded: Annotated[list[Int32], 3 + JUDGES]  # providers that may not judge: origin, executors, judges drawn before
 
 
 DUEL = dtype_of(Duel)

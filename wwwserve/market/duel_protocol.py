@@ -2,7 +2,7 @@
 
 from wwwserve.market import ledger
 from wwwserve.market.duel import ABSTAIN, PENDING
-from wwwserve.market.gossip import draw_peer
+from wwwserve.market.gossip import begin_draws, draw_peer
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import DISPATCH, DUEL_TIMEOUT, DUPLICATE, JUDGE, NONE, REMOTE, SPARE, alloc_request, delay_s, send
 from wwwserve.market.quotes import Tables
@@ -97,19 +97,14 @@ def _draw_judges(world: Tables, origin: int, duel_index: int, now: float) -> Non
     """Draw judges by stake, without the origin and (unless the terms allow it) the executors, and send them both answers."""
     terms = world.terms[0]
     duel = world.duel[duel_index]
-    duel.excluded[0] = origin
-    duel.excluded[1] = duel.executor_a
-    duel.excluded[2] = duel.executor_b
-    count = 1 if terms.duellists_judge == 1 else 3
+    begin_draws(world, origin, (origin, duel.executor_a, duel.executor_b), 1 if terms.duellists_judge == 1 else 3, -1)
     for slot in range(terms.judges):
-        peer = draw_peer(world, origin, duel.excluded, count, -1)
+        peer = draw_peer(world, origin)
         if peer == NONE or not ledger.hold(world.account[origin], terms.judge_fee_micro, terms.escrow):
             break
         duel.judge[slot] = peer
         duel.vote[slot] = PENDING
         duel.judges += 1
-        duel.excluded[count] = peer
-        count += 1
     duel.fee_micro = terms.judge_fee_micro
     if duel.judges < terms.min_judges:
         for _slot in range(duel.judges):

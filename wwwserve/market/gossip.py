@@ -84,21 +84,26 @@ def is_lost(w: Tables, g: int, r: int) -> bool:
 
 
 @hot
-def draw_peer(world: Tables, index: int, excluded: Sequence[int], count: int, tier: int) -> int:
-    """Draw a peer of a provider by stake among those that host a tier (< 0: among all), none of `excluded`, or NONE."""
+def peers_of(world: Tables, index: int) -> range:
+    """All providers of a provider's network."""
     first = world.node[index].first
-    providers = world.setting[0].providers
-    u = next_uniform(world, index, MARKET)
-    return selection.sample_by_stake(
-        world.account,
-        world.row,
-        first,
-        index * providers,
-        providers,
-        excluded,
-        count,
-        world.terms[0].min_stake_micro,
-        tier,
-        u,
-        world.node[index].named_model,
-    )
+    return range(first, first + world.setting[0].providers)
+
+
+@hot
+def begin_draws(world: Tables, index: int, excluded: Sequence[int], count: int, tier: int) -> None:
+    """Prepare `draw_peer` for the peers that host a tier (< 0: for all), without the first `count` of `excluded`."""
+    peers, model = peers_of(world, index), world.node[index].named_model
+    first_row = index * world.setting[0].providers
+    selection.sum_stakes(world.stake_sums, world.account, world.row, peers, first_row, world.terms[0].min_stake_micro, tier, model)
+    for slot in range(count):
+        selection.exclude(world.stake_sums, peers, excluded[slot])
+
+
+@hot
+def draw_peer(world: Tables, index: int) -> int:
+    """Draw a peer by stake that has not been drawn since `begin_draws`, or NONE."""
+    peers = peers_of(world, index)
+    peer = selection.sample_by_stake(world.stake_sums, peers, next_uniform(world, index, MARKET))
+    selection.exclude(world.stake_sums, peers, peer)
+    return peer

@@ -45,7 +45,7 @@ from wwwserve.market.action import (
 from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.autoscaler.decide import lacks_sellers
 from wwwserve.market.duel_protocol import begin_duel, count_answer
-from wwwserve.market.gossip import draw_peer, peer_row, survey_capacity
+from wwwserve.market.gossip import begin_draws, draw_peer, peer_row, survey_capacity
 from wwwserve.market.jit import jit
 from wwwserve.market.observation import OBSERVATION_SIZE, write_capacity, write_observation, write_prices
 from wwwserve.market.queues import (
@@ -282,13 +282,14 @@ def _may_host(world: quotes.Tables, origin: int, peer: int) -> bool:
 @jit
 def _draw_bidders(world: quotes.Tables, origin: int, request: Request) -> None:
     """Draw the peers to ask for a quote, by stake among those that host the tier. The host of the turn before is always asked."""
+    warm = quotes.warm_host(request)
+    asks_warm = warm != NONE and warm != origin and warm != request.executor and _may_host(world, origin, warm)
+    request.excluded[request.excluded_count] = warm if asks_warm else NONE
+    begin_draws(world, origin, request.excluded, request.excluded_count + 1, request.tier)
     for slot in range(world.terms[0].quote_peers):
-        peer = quotes.warm_host(request) if slot == 0 else NONE
-        if peer == NONE or peer == origin or peer == request.executor or not _may_host(world, origin, peer):
-            peer = draw_peer(world, origin, request.excluded, request.excluded_count + slot, request.tier)
+        peer = warm if asks_warm and slot == 0 else draw_peer(world, origin)
         if peer == NONE:
             return
-        request.excluded[request.excluded_count + slot] = peer
         request.bidder[slot] = peer
         request.bidder_offers[slot] = world.reputation[peer_row(world, origin, peer)].offers
         request.quote[slot] = quotes.NO_QUOTE
@@ -372,7 +373,8 @@ def _offer_to_next(w, g, r, now):
         if request.bidders > 0:
             peer = _take_cheapest(w, g, request, now)
         else:
-            peer = draw_peer(w, g, request.excluded, request.excluded_count, request.tier)
+            begin_draws(w, g, request.excluded, request.excluded_count, request.tier)
+            peer = draw_peer(w, g)
         if peer != NONE:
             request.excluded[request.excluded_count] = peer
             request.excluded_count += 1

@@ -1,22 +1,16 @@
-"""Stake-weighted sampling of executors and judges, without replacement, among peers believed alive."""
+"""Stake-weighted sampling of executors and judges, without replacement, among peers believed alive.
 
-from collections.abc import Sequence
+One pass over the peers writes the running sums of their stakes, and each draw searches those. Drawing one after another with
+the drawn left out has the law of Efraimidis and Spirakis (IPL 2006).
+"""
+
+from collections.abc import MutableSequence, Sequence
 
 from wwwserve.market.jit import hot, jit
 from wwwserve.market.ledger import Account
 from wwwserve.market.membership import ANY_MODEL, Member, serves
 
 NONE = -1
-_BITS = 62
-"""Peers whose exclusion is looked up in a bit set, which is faster than searching the list."""
-
-
-@jit
-def _is_excluded(peer, excluded, count):
-    for k in range(count):
-        if excluded[k] == peer:
-            return True
-    return False
 
 
 @jit
@@ -27,61 +21,54 @@ def _weight(account: Account, row: Member, least: int, tier: int, model: int) ->
     return 0 if account.stake_micro < least else account.stake_micro
 
 
-@jit
-def _bit_set(peers: Sequence[int], count: int, first: int) -> int:
-    bits = 0
-    for k in range(count):
-        if 0 <= peers[k] - first < _BITS:
-            bits |= 1 << int(peers[k] - first)
-    return bits
+@hot
+def sum_stakes(
+    sums: MutableSequence[int],
+    accounts: Sequence[Account],
+    rows: Sequence[Member],
+    peers: range,
+    first_row: int,
+    bond: int,
+    tier: int,
+    model: int = ANY_MODEL,
+) -> None:
+    """Write the running sums of the stakes of the peers that can be drawn.
 
-
-@jit
-def _is_included(offset: int, first: int, bits: int, excluded: Sequence[int], count: int) -> int:
-    """1 or 0, as a factor: no processor predicts a branch on it."""
-    return 1 - (bits >> offset & 1) if offset < _BITS else 1 - int(_is_excluded(first + offset, excluded, count))
+    peers       their indices in `sums` and `accounts`
+    first_row   of the drawer's peer table in `rows`
+    bond        least stake (micro-credits) of a peer that can be drawn
+    tier        service tier of the work that the peer must host by its row; < 0: any peer, as for judges
+    model       that the work names
+    """
+    least = max(bond, 1)
+    total = 0
+    for peer in peers:
+        total += _weight(accounts[peer], rows[first_row + peer - peers.start], least, tier, model)
+        sums[peer] = total
 
 
 @hot
-def sample_by_stake(
-    accounts: Sequence[Account],
-    rows: Sequence[Member],
-    first: int,
-    first_row: int,
-    providers: int,
-    excluded: Sequence[int],
-    count: int,
-    bond: int,
-    tier: int,
-    u: float,
-    model: int = ANY_MODEL,
-) -> int:
-    """Draw one peer with chance proportional to its stake: its index in `accounts`, or NONE when no peer can be drawn.
+def exclude(sums: MutableSequence[int], peers: range, peer: int) -> None:
+    """Leave a peer out of the following draws. It may be NONE, or left out already."""
+    if peers.start <= peer < peers.stop:
+        weight = sums[peer] - (sums[peer - 1] if peer > peers.start else 0)
+        for later in range(peer, peers.stop):
+            sums[later] -= weight
 
-    accounts          stakes of all providers, from index `first` on
-    rows              the drawer's peer table, from index `first_row` on: only peers whose `status` is 0 (alive) are drawn
-    excluded, count   the first `count` entries of `excluded` are peers that are left out (drawn before, itself)
-    bond              least stake (micro-credits) of a peer that can be drawn
-    tier              service tier of the work that the peer must host by its peer row; < 0: any peer, as for judges
-    u                 uniform in (0, 1)
-    model             that the work names
-    source            drawing one after another with the drawn left out has the law of Efraimidis and Spirakis (IPL 2006)
-    """
-    least = max(bond, 1)
-    bits = _bit_set(excluded, count, first)
-    total = 0
-    for offset in range(providers):
-        weight = _weight(accounts[first + offset], rows[first_row + offset], least, tier, model)
-        total += weight * _is_included(offset, first, bits, excluded, count)
+
+@hot
+def sample_by_stake(sums: Sequence[int], peers: range, u: float) -> int:
+    """Draw a peer with a chance proportional to its stake, or NONE when none is left; `u` is uniform in (0, 1)."""
+    total = sums[peers.stop - 1]
     if total == 0:
         return NONE
-    left = min(int(u * total), total - 1)
-    for offset in range(providers):
-        weight = _weight(accounts[first + offset], rows[first_row + offset], least, tier, model)
-        left -= weight * _is_included(offset, first, bits, excluded, count)
-        if left < 0:
-            return first + offset
-    return NONE
+    drawn = min(int(u * total), total - 1)
+    low, span = peers.start, peers.stop - peers.start
+    while span > 1:
+        half = span >> 1
+        low += half * (sums[low + half - 1] <= drawn)  # a product, since no processor predicts this branch
+        span -= half
+    return low
 
 
 @jit

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from live_bridge.scheduler import autoscaler
 from live_bridge.scheduler.hosting import Hosting
 from tests.live_bridge.scheduler.open_market import twin
-from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim import events, membership, step, transport
 from wwwserve.envs.sim.front_door import fleet_of
+from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market import pacing, payment, power, protocol, quotes
 from wwwserve.market.autoscaler import decide
 from wwwserve.market.provider import RELEASED, SERVING, STARTING
