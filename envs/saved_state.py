@@ -53,7 +53,7 @@ _ADDED = (
     "is_held",
 )
 """Arrays that older states lack."""
-_REMOVED = {"node": {"keeps_headroom", "as_trained", "formula_inside"}, "duel": {"excluded"}}
+_REMOVED = {"node": {"keeps_headroom", "as_trained", "formula_inside", "released_seen", "settled_s"}, "duel": {"excluded"}}
 """Fields that older states have, by table. Any other unknown field shows a state of a later version."""
 _GPU_COST_DRAW = 6
 """In an episode's stream, as in sim/reset.py."""

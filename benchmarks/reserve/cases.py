@@ -30,7 +30,6 @@ class Contender:
 
 
 ABLATIONS = {
-    "order reversal": Contender(disabled=reserve_state.ORDER_REVERSAL),
     "slow-engine hold": Contender(disabled=reserve_state.SLOW_ENGINE_HOLD),
     "forced routing": Contender(disabled=reserve_state.FORCED_ROUTING),
     "growth after misses": Contender(disabled=reserve_state.MISS_FEEDBACK),

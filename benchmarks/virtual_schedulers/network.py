@@ -9,14 +9,14 @@ from typing import Any, NamedTuple
 from benchmarks.virtual_schedulers.engines import EstimatedEngine, ExactEngine
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler
-from live_bridge.scheduler.tables import CAPACITY, SELF, TRADE
+from live_bridge.scheduler.tables import CAPACITY, RESERVE, SELF, TRADE
 from live_bridge.tools.traffic.scenario import FAILED, FINISHED, RequestSpec
 from live_bridge.trade.asks import Ask, Usage
 from wwwserve.market import ledger, membership, payment
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.market_config import MICRO, MarketConfig
 
-_GOSSIPED = attrgetter(*membership.POSTED, *CAPACITY, *TRADE)
+_GOSSIPED = attrgetter(*membership.POSTED, *CAPACITY, *TRADE, *RESERVE)
 
 _NEEDS_NO_ACTION = on.Quote, on.Price, on.Congestion, on.Accept, on.Decline, on.SendWork, on.AllStarted, on.PeerLost
 """Answers that the caller reads, and news for an operator."""

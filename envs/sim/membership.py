@@ -173,6 +173,7 @@ def _join(w, g, now):
     """Bring provider g online in a new incarnation; it gets the membership table from its bootstrap peer."""
     w.node[g].online, w.node[g].down = 1, int(w.profile[g].max_num_seqs == 0)
     w.node[g].power, w.node[g].withdrawn, w.node[g].ready_s = SERVING, 0, 0.0
+    w.node[g].standing = membership.SPARE if w.node[g].target > 0.0 else membership.UNRANKED
     protocol.write_heartbeat(w, g, now, membership.INCARNATION)
     peer = _contact(w, g)
     if peer != NONE:

@@ -13,6 +13,7 @@ import numpy as np
 from wwwserve.envs.sim.constants import SEGMENTS
 from wwwserve.market.action import TIERS
 from wwwserve.market.answer_lengths import AnswerLengths
+from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
 from wwwserve.market.autoscaler.reserve_state import ProviderLimits
 from wwwserve.market.autoscaler.state import DEMAND, FleetDemand
 from wwwserve.market.duel import DUEL
@@ -454,6 +455,7 @@ def allocate(
     tables["step_trade"] = allocate_records(STEP_TRADE, everyone, compiled)
     tables["chooser"] = allocate_records(dtype_of(Chooser), networks, compiled)
     tables["limits"] = allocate_records(PROVIDER_LIMITS, 2 * providers, compiled)
+    tables["candidate"] = allocate_records(CANDIDATE, everyone, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}
     tables |= {name: np.zeros(everyone, np.int64) if compiled else [0] * everyone for name in ("stake_sums", "earliest")}

@@ -63,7 +63,7 @@ class Network:
         self._entry = entry_of(settings, roster.members[mesh.me])
         self._client = MemberClient(mesh)
         self._custody = None if is_pool(terms) else Custody(node, mesh, self._client, self._warn)
-        self.admin = Admin(mesh, self._client, self._custody)
+        self.admin = Admin(mesh, self._client, self._custody, node.directory.get)
         self.credit = CreditCommands(node.identity, mesh, self._client, self._custody) if self._custody else None
         self._account_at = ""  # the keeper that has confirmed this node's account
         self._clearing: Clearing | None = None

@@ -3,9 +3,11 @@
 Only a newer record replaces an older one; all others are dropped before their signature is checked.
 """
 
+import json
 import math
 import zlib
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import orjson
@@ -15,6 +17,7 @@ from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity,
 from live_bridge.peers.client import AddressError
 from live_bridge.trade.asks import PostedPrices, read_posted_prices
 from wwwserve.market.action import TIERS
+from wwwserve.market.membership import SPARE, STAYS_ON
 
 DOMAIN = "wwwserve/1/row"
 LONGEST_TEXT = 4096
@@ -40,6 +43,8 @@ PACKED = b"z"
 """First byte of a payload that names its ledger and is compressed. The check for a copied node (clones.py) sends plain JSON."""
 MOST_INFLATION = 64
 """Signatures cannot be compressed, so no honest payload shrinks more than this."""
+_BID_PREFIX = '{"leaving":'
+"""A record begins with its ReserveBid under a key that it repeats: 0.18.0 rejects an unknown key, but reads only the last value."""
 
 
 class Capacity(NamedTuple):
@@ -48,6 +53,16 @@ class Capacity(NamedTuple):
     withdrawn: int  # 1: its policy has released it
     token_cost: float  # missed objectives per output token
     goodput_tps: tuple[float, ...]  # by service tier
+
+
+class ReserveBid(NamedTuple):
+    """What a node publishes for the choice of the market's reserve. All but the first are as in market/membership.py."""
+
+    cost_per_hour: float  # of all its engines, as its owner states it
+    rent: float
+    standing: int
+    needed_tps: float
+    miss_floor_tps: float
 
 
 class PeerRecord(NamedTuple):
@@ -67,6 +82,7 @@ class PeerRecord(NamedTuple):
     demand_tps: tuple[float, ...]  # tokens per market s that its own clients request, by service tier
     leaving: bool  # accepts no more work and will leave
     capacity: Capacity | None = None  # only in an elastic market
+    bid: ReserveBid | None = None  # None from a node of 0.18.0
 
     @property
     def id(self) -> str:
@@ -108,7 +124,9 @@ def write(row: PeerRecord, prices: PostedPrices | None = None) -> str:
         fields["capacity"] = [*capacity]
     if prices:
         fields["prices"] = [*prices]
-    return orjson.dumps(fields).decode()
+    del fields["bid"]
+    text = orjson.dumps(fields).decode()
+    return f"{_BID_PREFIX}{orjson.dumps(row.bid._asdict()).decode()},{text[1:]}" if row.bid else text
 
 
 def sign(identity: Identity, network: str, text: str) -> str:
@@ -119,7 +137,7 @@ def sign(identity: Identity, network: str, text: str) -> str:
 def read(text: str) -> PeerRecord | None:
     """Parse the text of a record; None when a field is missing, unknown, of the wrong type or out of range."""
     fields = parse_json_or_none(text)
-    if not isinstance(fields, dict) or {*fields, "capacity"} - {"prices"} != set(PeerRecord._fields):
+    if not isinstance(fields, dict) or {*fields, "capacity"} - {"prices"} != set(PeerRecord._fields) - {"bid"}:
         return None
     if "prices" in fields and read_posted_prices(fields.pop("prices")) is None:
         return None
@@ -143,7 +161,7 @@ def read(text: str) -> PeerRecord | None:
         return None
     floats: dict[str, Any] = {name: float(fields[name]) for name in NUMBERS}
     tuples = {name: tuple(fields[name]) for name in ("hosts", "demand_tps")}
-    values: dict[str, Any] = fields | floats | tuples | {"public": public}
+    values: dict[str, Any] = fields | floats | tuples | {"public": public, "bid": _read_bid(text)}
     return PeerRecord(**values)
 
 
@@ -152,6 +170,17 @@ def _read_capacity(value: Any) -> Capacity | None:
         case [withdrawn, token_cost, [*goodput_tps]] if len(goodput_tps) == TIERS and _is_count(withdrawn, 1):
             if all(_is_number(number, MOST) for number in (token_cost, *goodput_tps)):
                 return Capacity(withdrawn, token_cost, tuple(goodput_tps))
+    return None
+
+
+def _read_bid(text: str) -> ReserveBid | None:
+    """A malformed one counts as none, since nodes of 0.18.0 pass it on unchecked. Later releases may add keys."""
+    with suppress(ValueError, KeyError, TypeError, RecursionError):
+        values, _ = json.JSONDecoder().raw_decode(text, len(_BID_PREFIX)) if text.startswith(_BID_PREFIX) else ({}, 0)
+        bid = ReserveBid(*(values[name] for name in ReserveBid._fields))
+        amounts = bid.cost_per_hour, bid.rent, bid.needed_tps, bid.miss_floor_tps
+        if _is_count(bid.standing - STAYS_ON, SPARE - STAYS_ON) and all(_is_number(amount, MOST) for amount in amounts):
+            return bid
     return None
 
 

@@ -7,6 +7,7 @@ from dataclasses import asdict
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import POLICY, STANDBY, OwnEngine
+from live_bridge.scheduler.standing import explain_standing
 from live_bridge.scheduler.tables import SELF
 from wwwserve.limits import OwnerLimits
 from wwwserve.market import capacity, payment, power, protocol
@@ -15,7 +16,7 @@ from wwwserve.market.autoscaler import decide, demand, forecast, handover, make_
 from wwwserve.market.autoscaler.reserve_state import OFF, Bills, ProviderLimits
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records, dtype_of
-from wwwserve.market.membership import Member
+from wwwserve.market.membership import STAYS_ON, UNRANKED, Member
 from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
 from wwwserve.market.queues import NONE, OFFERED, Request
 from wwwserve.market.tables import clear_fields
@@ -98,7 +99,7 @@ class Autoscaler:
                 clear_fields(node, _BILLS)
             if not node.target:
                 node.in_reserve = node.must_start = 0
-                node.credit_shortage = 0.0
+                node.credit_shortage = node.needed_tps = node.miss_floor_tps = 0.0
         unused, self.fleets = self.fleets, []
         for members in self._groups() if self.limits.target_attainment else ():
             kept = next((one for one in unused if not members.isdisjoint(one.members)), None)
@@ -150,8 +151,8 @@ class Autoscaler:
         if reason == reasons.HELD:
             is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
             return "capacity.max_starts_per_hour" if is_at_limit else "it has just started"
-        if reason == reasons.RESERVE and engine.counts_on_no_peer:
-            return "its credit is short" if reserve.is_short_of_credit(node) else "it counts on no peer"
+        if reason == reasons.RESERVE:
+            return explain_standing(node, now)
         if reason > 0:
             return reasons.TEXTS[reason]
         if node.on_demand:
@@ -271,6 +272,9 @@ class Autoscaler:
     def keep_reserve(self, engine: OwnEngine, now: float) -> None:
         if engine.node.target and engine.node.online and not engine.is_paused:
             decide.keep_reserve(self.fleet_of([engine]) or self.all, engine.index, now)
+        elif not engine.node.target and self.limits.is_provider:
+            stays_on = not engine.node.on_demand and decide.is_kept(self.all, engine.index, now)
+            engine.node.standing = STAYS_ON if stays_on else UNRANKED
 
     def wake(self, engine: OwnEngine, now: float) -> None:
         """Start a released engine for a peer's next requests. Offers are free, so this pauses if no work follows."""
@@ -309,7 +313,7 @@ class Autoscaler:
         """Count a provider's time, and average the demand, from the market's first demand."""
         for node in self.all.node:
             if self.awaits_demand:
-                self._begun_s = node.switched_s = node.settled_s = now
+                self._begun_s = node.switched_s = now
             elif 0.0 < now - self._begun_s < capacity.TREND_S:
                 weight = span_s / (now - self._begun_s) - span_s / min(now, capacity.TREND_S)  # beyond that of capacity.survey
                 for tier, demand_tps in enumerate(node.market_demand):
@@ -333,7 +337,7 @@ class Autoscaler:
                 power.begin_start(node, ready_s=math.inf, now=now)
         elif self.limits.is_dry_run:
             node.power = STARTING if now < node.ready_s else SERVING
-        elif before == DRAINING and node.withdrawn and not is_needed and not any(node.tier_running):
+        elif before == DRAINING and node.withdrawn and not (is_needed or any(node.tier_running) or power.gives_notice(node, now)):
             node.power = RELEASED
         elif not _awaits_quotes(engine):
             power.update(node, engine.load.record, now)

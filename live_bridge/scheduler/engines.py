@@ -11,10 +11,12 @@ from copy import copy
 from typing import Any
 
 from live_bridge.scheduler.events import EngineProgress
+from live_bridge.scheduler.standing import counts_on_no_peer
 from live_bridge.scheduler.tables import OWN_MODEL, SELF, EngineLoadEstimate
 from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes, saturation
 from wwwserve.market.action import TIER_NAMES, TIERS
-from wwwserve.market.autoscaler import make_or_buy, placement, reasons, reserve
+from wwwserve.market.autoscaler import make_or_buy, placement, reasons
+from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile
@@ -80,8 +82,9 @@ class OwnEngine:
             return 0.0
         return min(1.0 + float(self.queue_inside + self.node.queued) / max(int(self.load.record.running), 1), _MAX_PROVEN_LOAD)
 
-    def publish_queue(self, row: membership.Member) -> None:
-        """Raise the demand in its row to the proven load, so that the market's reserve grows."""
+    def complete_row(self, row: membership.Member) -> None:
+        """State its rent in the network's unit, and raise the demand to the proven load, so that the market's reserve grows."""
+        row.rent = self.market_cost_per_s
         if load := self.proven_load:
             for tier, running in enumerate(self.node.tier_running):
                 proven_tps = load * self.node.goodput_tps[tier] * running / len(self.load.running)
@@ -91,10 +94,6 @@ class OwnEngine:
     def has_work(self) -> bool:
         """Whether requests run here or wait in its queue. An offer that a peer has not paid for is no work."""
         return bool(self.load.running) or self.node.queue_head != NONE
-
-    @property
-    def counts_on_no_peer(self) -> bool:
-        return reserve.distrusts_peers(self.node) or bool(self.node.must_start and not self.node.gap_s)
 
     @property
     def avoids_purchases(self) -> bool:
@@ -125,7 +124,7 @@ class OwnEngine:
         if reason in (reasons.POLICY_START, reasons.POLICY_RELEASE):
             return chooser
         if reason == reasons.RESERVE:
-            return "fixed limit: it counts on no peer" if self.counts_on_no_peer else rule
+            return "fixed limit: it counts on no peer" if counts_on_no_peer(node) else rule
         return "operator" if reason in (reasons.UNCHANGED, reasons.RESUMED) else f"fixed limit: {self.explain()}"
 
     @property
@@ -309,6 +308,7 @@ class OwnEngines:
         node.paper_rules, node.online = 1, first.node.online
         provider.estimate_capacity(node, world.profile[SELF])
         protocol.before_tick(world, SELF, 0.0, 0.0)
+        world.candidate.extend(allocate_records(CANDIDATE, int(index == len(self.all))))
         self.all[index : index + 1] = [engine]
         self.is_plain = False
         for other in self.all:
@@ -404,7 +404,7 @@ class OwnEngines:
             capacity.estimate(node, profile)
             provider.fill_heartbeat(engine.row, node, engine.load.record, profile, now, 0)
             capacity.publish(engine.row, node)
-            engine.publish_queue(engine.row)
+            engine.complete_row(engine.row)
             engine.row.status = membership.DEAD if engine.load.is_down else membership.ALIVE
         views = [self._view(engine) for engine in self.all]
         for view in views:
@@ -423,16 +423,22 @@ class OwnEngines:
     def publish(self, *, is_dry_run: bool) -> None:
         """Sum up the latest survey in the row that peers get. Released engines add nothing but their share of the demand."""
         row = self.all[0].world.row[SELF]
-        rows = [one.row for one in self.all if not one.load.is_down and (is_dry_run or not one.node.withdrawn)]
+        running = [one for one in self.all if not one.load.is_down and (is_dry_run or not one.node.withdrawn)]
+        rows = [one.row for one in running]
+        serving = [one.row for one in running if one.node.power != provider.STARTING] or rows  # peers would count a start at once
         row.capacity_tps, row.free_places = sum(one.capacity_tps for one in rows), sum(one.free_places for one in rows)
         row.withdrawn = int(not rows)
         if rows:
             row.token_cost = min(one.token_cost for one in rows)
             row.wait_s, row.pace_s = min(one.wait_s for one in rows), min(one.pace_s for one in rows)
             row.usage = sum(one.usage * one.capacity_tps for one in rows) / row.capacity_tps
+        row.standing = max((one.standing for one in serving), default=membership.UNRANKED)
+        row.rent = sum(one.rent for one in serving if one.standing != membership.STAYS_ON)
+        row.needed_tps = max(one.row.needed_tps for one in self.all)
+        row.miss_floor_tps = max(one.row.miss_floor_tps for one in self.all)
         for tier in range(TIERS):
             row.hosts[tier] = max((one.hosts[tier] for one in rows), default=0)
-            row.goodput_tps[tier] = sum(one.goodput_tps[tier] for one in rows)
+            row.goodput_tps[tier] = sum(one.goodput_tps[tier] for one in serving)
             row.demand_tps[tier] = sum(one.row.demand_tps[tier] for one in self.all)
 
 

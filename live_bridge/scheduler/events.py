@@ -471,7 +471,7 @@ class GossipRound:
 
 @dataclass(slots=True)
 class PeersUpdated:
-    """Verified updates of peers: (id, version, age_s, POSTED of market/membership.py, then any CAPACITY and TRADE of tables.py)."""
+    """Verified updates of peers: (id, version, age_s, membership.POSTED, then any CAPACITY, TRADE and RESERVE of tables.py)."""
 
     rows: list[list[Any]]
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from wwwserve.market import linked_list, membership, prefix_cache
 from wwwserve.market.action import TIERS
+from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
 from wwwserve.market.engine_model import BLOCK_TOKENS, ENGINE, NEVER, blocks_for, decode_s, estimate_completion_s, reset_engine
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.ledger import ACCOUNT
@@ -27,11 +28,13 @@ CAPACITY = ("withdrawn", "token_cost", "goodput_tps")
 NO_CAPACITY = (0, 0.0, (0.0,) * TIERS)
 TRADE = ("markup", "model", "named_model")
 """Fields after those. A node numbers models only by whether its own engine serves them."""
+RESERVE = ("rent", "standing", "needed_tps", "miss_floor_tps")
+"""The last fields, which nodes of 0.18.0 lack."""
 OWN_MODEL, OTHER_MODEL = 1, 2
 _MAX_OVERRUN = 1.5
 """Multiple of its forecast up to which an answer that is not streamed is taken to grow. The profile may be too fast."""
-_FIELDS = (*membership.POSTED, *CAPACITY, *TRADE)
-_DEFAULTS = (*NO_CAPACITY, 0.0, OWN_MODEL, OWN_MODEL)
+_FIELDS = (*membership.POSTED, *CAPACITY, *TRADE, *RESERVE)
+_DEFAULTS = (*NO_CAPACITY, 0.0, OWN_MODEL, OWN_MODEL, 0.0, membership.UNRANKED, 0.0, 0.0)
 _POSTED = operator.attrgetter(*_FIELDS)
 
 
@@ -224,6 +227,7 @@ class PeerTable:
             w.reputation.extend(allocate_records(REPUTATION, 1))
             w.account.extend(allocate_records(ACCOUNT, 1))
             w.stake_sums.append(0)
+            w.candidate.extend(allocate_records(CANDIDATE, 1))
             w.row[index].status = membership.DEAD
             w.setting[0].providers = len(self.ids)
             w.terms[:] = to_record(self._terms, len(self.ids))

@@ -129,15 +129,16 @@ class ReserveNode:
         self.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
 
     def tell(self, event):
-        if on.StartEngine(0) in self.scheduler.handle(event, self.now):
-            self.tell(on.EngineStarted(0))
+        for command in self.scheduler.handle(event, self.now):
+            if isinstance(command, on.StartEngine):
+                self.tell(on.EngineStarted(command.engine))
 
-    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9):
+    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9, bid=()):
         for elapsed in range(0, seconds, 5):
             self.now += 5.0
             row = news("ann", 10 + int(self.now), wait_s=wait_s, hosts=hosts)
             row[4], row[-1] = usage, (0.0, 0.0, demand + growth * elapsed)
-            self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL]]))
+            self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL, *bid]]))
             release = on.PolicyDecided(4, 2, 0, [(4, 2, 0, 2)] * (len(self.scheduler.engines) - 1), 2)
             for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), release):
                 self.tell(event)

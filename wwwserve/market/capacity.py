@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.engine_model import decode_s, prefill_s
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
 from wwwserve.market.membership import ALIVE, Member, serves
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.provider import Provider, Shapes, up_to
@@ -115,6 +115,10 @@ def publish(row: Member, node: Provider) -> None:
     """Write what peers need to know of an engine's capacity into its provider's row."""
     row.withdrawn, row.token_cost = node.withdrawn, node.token_cost * node.lot
     node.published_cost = row.token_cost
+    row.rent = node.cost_per_s
+    row.needed_tps = node.needed_tps
+    row.miss_floor_tps = node.miss_floor_tps
+    row.standing = node.standing
     row.markup = node.markup
     row.model = node.model
     row.named_model = node.named_model
@@ -122,9 +126,30 @@ def publish(row: Member, node: Provider) -> None:
         row.goodput_tps[tier] = node.goodput_tps[tier]
 
 
+@hot
+def is_rival(node: Provider, row: Member) -> bool:
+    return row.status == ALIVE and serves(row.model, node.model)
+
+
+@hot
+def goodput_of(node: Provider, row: Member, tier: int) -> float:
+    """A peer that publishes none is scaled from this engine by the throughput of a full batch."""
+    return row.goodput_tps[tier] or node.goodput_tps[tier] * row.capacity_tps / max(node.capacity_tps, 1.0)
+
+
+@hot
+def mixed_goodput(node: Provider, row: Member) -> float:
+    """The goodput of a provider for the market's mix of tiers."""
+    total = time_s = 0.0
+    for tier in range(TIERS):
+        total += node.market_demand[tier] + 1e-9
+        time_s += (node.market_demand[tier] + 1e-9) / max(goodput_of(node, row, tier), 1e-9)
+    return total / time_s
+
+
 @jit
 def survey(node: Provider, rows: Sequence[Member], first_row: int, providers: int, self_index: int, now: float) -> None:
-    """Sum up the goodput of the peers. One that publishes none is scaled from this engine by the throughput of a full batch."""
+    """Sum up the goodput of the peers."""
     mine = rows[first_row + self_index]
     node.peers_withdrawn = node.peers_cheaper = 0
     node.peers_usage = node.faster_tps = 0.0
@@ -133,7 +158,7 @@ def survey(node: Provider, rows: Sequence[Member], first_row: int, providers: in
         node.committed_tps[tier] = node.cheaper_tps[tier] = node.cheaper_committed_tps[tier] = 0.0
     for peer in range(providers):
         row = rows[first_row + peer]
-        if peer == self_index or row.status != ALIVE or not serves(row.model, node.model):
+        if peer == self_index or not is_rival(node, row):
             continue
         is_cheaper, is_committed = row.token_cost < mine.token_cost, 1 - row.withdrawn
         node.peers_withdrawn += row.withdrawn
@@ -141,7 +166,7 @@ def survey(node: Provider, rows: Sequence[Member], first_row: int, providers: in
         node.peers_usage += is_committed * row.capacity_tps * row.usage
         committed += is_committed * row.capacity_tps
         for tier in range(TIERS):
-            goodput = row.goodput_tps[tier] or node.goodput_tps[tier] * row.capacity_tps / max(node.capacity_tps, 1.0)
+            goodput = goodput_of(node, row, tier)
             node.committed_tps[tier] += is_committed * goodput
             node.cheaper_tps[tier] += is_cheaper * goodput
             node.cheaper_committed_tps[tier] += is_cheaper * is_committed * goodput

@@ -73,7 +73,8 @@ def survey_capacity(world: Tables, index: int, now: float) -> None:
         reserve.record_credit(node, credit_micro, terms)
         can_pay = credit_micro >= price_micro and not reserve.is_short_of_credit(node)
         peers = range(index * providers, (index + 1) * providers)
-        merit_order.survey(node, world.profile[index], world.row, peers, peer_row(world, index, index), can_pay, now)
+        own_row = peer_row(world, index, index)
+        merit_order.survey(node, world.profile[index], world.row, world.candidate, peers, own_row, can_pay, now)
 
 
 @jit

@@ -3,7 +3,7 @@
 from typing import Annotated
 
 from wwwserve.market.action import TIERS
-from wwwserve.market.jit import Int32, dtype_of, jit
+from wwwserve.market.jit import Int8, Int32, dtype_of, jit
 from wwwserve.market.tables import copy_record
 
 ALIVE = 0
@@ -12,6 +12,8 @@ DEAD = 2
 NONE = -1
 ANY_MODEL = 0
 """Stands for the model of requests that name none, and of engines whose model has no name."""
+STAYS_ON, CHOSEN, UNRANKED, SPARE = range(-2, 2)
+"""Standings in the merit order (autoscaler/standing.py). A provider that keeps no reserve is unranked, as are those of 0.18.0."""
 
 
 class Member:
@@ -20,7 +22,6 @@ class Member:
     heartbeat_s: float  # when the subject wrote this row, on its own clock of seconds since the start
     wait_s: float  # forecast wait there
     usage: float  # share of its KV blocks in use
-    hosts: Annotated[list[int], TIERS]  # 1: takes others' work of this service tier
     free_places: float  # places committed to others that none of them has
     demand_tps: Annotated[list[float], TIERS]  # tokens per s that its own users ask for, by tier
     capacity_tps: float  # output tokens per s of a full batch
@@ -34,6 +35,11 @@ class Member:
     markup: float  # this and the next two as in provider.Trade
     model: Int32
     named_model: Int32
+    rent: float  # of its engine, in misses per s; 0 = not published
+    needed_tps: float  # this and the next two as in reserve_state.Reserve
+    miss_floor_tps: float
+    standing: Int8
+    hosts: Annotated[list[Int8], TIERS]  # 1: takes others' work of this service tier
 
 
 MEMBER = dtype_of(Member)

@@ -14,6 +14,16 @@ RELEASE, START = 0, LEVELS - 1
 """Levels of commit."""
 WARM_UP_ACTION = 0, 0, START
 """What a provider does until it has seen the market's demand: its engine runs, for its own users alone."""
+NOTICE_S = 15.0
+"""Time for which an engine under a target drains at least. If peers withdraw theirs at the same moment, it resumes at once."""
+_FEW_PEERS = 3
+"""Beside more running ones, the merit order alone keeps some on."""
+
+
+@jit
+def gives_notice(node: Provider, now: float) -> bool:
+    shares_reserve = node.target > 0.0 and node.market_engines > 1 and node.required_tps > 0.0 and node.peers_alive <= _FEW_PEERS
+    return shares_reserve and node.power <= DRAINING and now < node.switched_s + NOTICE_S
 
 
 @jit
@@ -29,7 +39,7 @@ def update(node: Provider, engine: Engine, now: float) -> None:
     has_work = node.queued + up_to(node.tier_running, TIERS - 1) + node.delegated_in > 0
     if node.target > 0.0 and node.power == RELEASED:  # `keep_reserve` decides whether waiting requests are worth a start
         has_work = False
-    if node.withdrawn == 1 and not has_work:
+    if node.withdrawn == 1 and not has_work and not gives_notice(node, now):
         node.power = RELEASED
         engine.cache_entries = engine.cache_blocks = engine.peak_blocks = 0
     elif node.power == RELEASED:

@@ -12,7 +12,19 @@ from hypothesis import strategies as st
 from live_bridge.identity import Identity
 from live_bridge.peers import directory
 from live_bridge.peers.client import AddressPolicy
-from live_bridge.peers.directory import Bounds, Capacity, GossipUpdate, PeerDirectory, PeerRecord, pack, read, sign, unpack, write
+from live_bridge.peers.directory import (
+    Bounds,
+    Capacity,
+    GossipUpdate,
+    PeerDirectory,
+    PeerRecord,
+    ReserveBid,
+    pack,
+    read,
+    sign,
+    unpack,
+    write,
+)
 
 NET = "test"
 BOUNDS = Bounds(most=1000, silence_s=60.0, beat_s=1.0)
@@ -55,6 +67,18 @@ def test_a_row_is_written_and_read_back() -> None:
     for kept in (row(ALICE), row(BOB, 7 << 32, models={}, name="Bäcker 🥐", wait_s=0.0, leaving=True)):
         assert read(write(kept)) == kept
     assert row(ALICE).id == ALICE.id
+
+
+def test_a_bid_is_read_back_and_leaves_the_record_as_0_18_0_knows_it() -> None:
+    plain = row(ALICE)
+    bidding = plain._replace(bid=ReserveBid(1.5, 0.01, -2, 300.0, 0.0))
+    assert read(write(bidding)) == bidding
+    assert orjson.loads(write(bidding)) == orjson.loads(write(plain))
+
+
+@pytest.mark.parametrize("fields", [{"rent": -1.0}, {"standing": 2}, {"standing": 0.5}, {"standing": "1"}, {"needed_tps": [1]}])
+def test_a_malformed_bid_counts_as_none(fields: dict[str, Any]) -> None:
+    assert read(write(row(ALICE, bid=ReserveBid(1.5, 0.01, 1, 0.0, 0.0)._replace(**fields)))) == row(ALICE)
 
 
 def test_a_packed_payload_names_its_ledger_and_cannot_inflate_without_limit() -> None:

@@ -1,9 +1,12 @@
 """A node under a target whose policy always wants to release, beside a peer that it knows from gossip."""
 
+from dataclasses import asdict
+
 import pytest
 
 from live_bridge.scheduler import events as on
-from tests.live_bridge.schedulers import PATIENT, URGENT, ReserveNode
+from tests.live_bridge.schedulers import PATIENT, PROFILE, PROVIDER, URGENT, ReserveNode, limits
+from wwwserve.market.membership import CHOSEN, SPARE, STAYS_ON
 
 STARTING = {"hosts": (0, 0, 0), "usage": 0.0}
 
@@ -12,12 +15,15 @@ STARTING = {"hosts": (0, 0, 0), "usage": 0.0}
     ("peer", "runs"),
     [
         ({}, False),
-        ({"cost": 1e9}, False),
+        ({"bid": (0.05, CHOSEN, 0.0, 0.0), "cost": 1.0, "demand": 50.0}, False),
+        ({"bid": (0.2, SPARE, 0.0, 0.0), "demand": 50.0}, True),
+        ({"bid": (0.2, STAYS_ON, 0.0, 0.0), "demand": 50.0}, False),
+        ({"bid": (0.05, CHOSEN, 0.0, 1100.0)}, True),
         ({"demand": 900.0}, True),
         ({"hosts": (1, 1, 0)}, True),
         (STARTING | {"wait_s": 9.0}, True),
     ],
-    ids=["cheaper", "costlier", "busy", "other tiers", "starting"],
+    ids=["cheaper of 0.18.0", "cheaper", "costlier", "stays on", "has missed", "busy", "other tiers", "starting"],
 )
 def test_only_a_peer_that_serves_the_demand_now_allows_a_release(peer, runs):
     assert ReserveNode().runs_after(300, **peer) == runs
@@ -30,13 +36,33 @@ def test_a_starting_peer_counts_only_if_it_will_serve_in_time(wait_s, runs):
     assert node.runs_after(30, **STARTING, wait_s=wait_s) == runs
 
 
-def test_the_turn_to_release_does_not_depend_on_when_the_node_started():
-    def released_after_s(uptime_s):
-        node = ReserveNode()
-        node.runs_after(uptime_s, demand=0.0, cost=1e9)
-        return next(elapsed for elapsed in range(0, 400, 5) if not node.runs_after(5, cost=1e9))
+def test_a_costlier_peer_of_0_18_0_counts_as_staying_on_once_it_has_had_time_to_stop():
+    node = ReserveNode()
+    assert node.runs_after(300, demand=50.0, cost=1e9)
+    assert not node.runs_after(200, demand=50.0, cost=1e9)
+    assert not node.runs_after(3600, demand=50.0, cost=1e9) and node.scheduler.node.starts == 0
 
-    assert released_after_s(10) == released_after_s(90)
+
+def test_a_withdrawn_engine_resumes_if_its_peer_withdraws_at_the_same_time():
+    node = ReserveNode()
+    while node.runs_after(5):
+        assert node.now < 300
+    assert node.runs_after(5, hosts=(0, 0, 0)) and node.scheduler.node.starts == 0
+
+
+def test_an_owner_that_keeps_one_engine_on_exchanges_it_for_its_cheaper_one():
+    node = ReserveNode()
+    node.tell(limits(PROVIDER, min_running=1))
+    node.tell(on.EngineAdded(1, asdict(PROFILE)))
+    for costs, running in ((0.1, 0.3), [0]), ((0.3, 0.1), [1]):
+        for index, cost in enumerate(costs):
+            node.tell(on.EngineConfigured(index, cost, True, 10.0, ["m"], market_cost_per_s=cost))
+        for _ in range(30):
+            node.tell(on.RequestArrived("r", PATIENT, 100, 10))
+            node.tell(on.RequestFinished("r", True, 1.0, 10))
+            node.runs_after(20, demand=10.0, hosts=(0, 0, 0))
+        assert [engine.index for engine in node.scheduler.engines if not engine.node.withdrawn] == running
+        assert node.scheduler.world.row[0].standing == STAYS_ON
 
 
 def test_rising_demand_starts_the_engine_before_the_peer_is_full():

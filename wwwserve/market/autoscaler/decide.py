@@ -5,7 +5,8 @@ from collections.abc import MutableSequence, Sequence
 
 from wwwserve.market import pricing
 from wwwserve.market.action import COMMIT, mask_index
-from wwwserve.market.autoscaler import demand, reasons, routing, state
+from wwwserve.market.autoscaler import demand, reasons, routing, standing, state
+from wwwserve.market.autoscaler.cheapest_set import EXCHANGE_SAVING
 from wwwserve.market.autoscaler.reserve_state import DEFERRED_PATIENCE
 from wwwserve.market.autoscaler.state import HOUR_S, FleetState, Limits, Outcomes
 from wwwserve.market.jit import jit
@@ -23,8 +24,8 @@ _PATIENCE_S = 15.0
 """Time for which a provider under a target offers a request again before it starts its engine for it."""
 JUDGED = 50
 """Latest requests by which attainment is compared with `min_attainment`."""
-_EXCHANGE_SAVING = 0.15
-"""Share of its price that exchanging the last running engine must save."""
+_LASTING_HOLD_S = 900.0
+"""An engine that is held for longer than this is there anyway, so that others need not run beside it."""
 
 
 @jit
@@ -227,16 +228,31 @@ def keep_target(fleet: FleetState, span_s: float, now: float) -> None:
     reason = reasons.UNREACHABLE if fleet.demand.is_unreachable == 1 else reasons.FLOOR
     while demand.committed_share(fleet) < demand.floor(fleet) and start_one(fleet, fleet.members, reason, now):
         pass
-    if fleet.limits.min_running <= 1 and demand.has_demand(fleet.demand, HOUR_S) and not fleet.is_provider:
+    keeps_one = fleet.limits.min_running == 1 or (fleet.limits.min_running == 0 and not fleet.is_provider)
+    if keeps_one and demand.has_demand(fleet.demand, HOUR_S):
         _exchange(fleet, now)
 
 
 @jit
+def is_kept(fleet: FleetState, index: int, now: float) -> bool:
+    """Whether an engine's owner keeps it on, whatever peers do."""
+    node = fleet.node[index]
+    is_held = node.releasable == 0 or node.keep_until_s > now + _LASTING_HOLD_S
+    makes = node.must_make == 1 and node.peers_alive <= 2  # among many, a slow one would displace those that urgent work needs
+    return is_held or makes or (fleet.limits.min_running > 0 and not _keeps_min_running(fleet, index))
+
+
+@jit
 def keep_reserve(fleet: FleetState, index: int, now: float) -> None:
-    """Start a provider's engine if the market needs it, or if no peer takes its users' requests. One in the reserve sells."""
+    """Start a provider's engine for the market, in place of costlier ones, or for its own users. One in the reserve sells."""
     node = fleet.node[index]
     if node.withdrawn == 1 and node.must_start == 1:
         decide(fleet, index, reasons.RESERVE, now)
+    elif node.withdrawn == 1 and node.chosen_s > 0.0 and standing.exchange_in_s(node) < 0.0:
+        decide(fleet, index, reasons.EXCHANGE, now)
+        node.exchanges += 1.0
+    node.is_kept = int(is_kept(fleet, index, now))
+    node.is_free = int(node.withdrawn == 0 and node.in_reserve == 0 and not _is_held(node, fleet.limits, now))
     start_for_queue(fleet, index, may_buy=True, now=now)
     routing.keep_selling(node)
 
@@ -253,8 +269,9 @@ def _exchange(fleet: FleetState, now: float) -> None:
     if only == NONE or fleet.node[only].online == 0 or _is_held(fleet.node[only], fleet.limits, now):
         return
     best = demand.cheapest_sufficient(fleet)
-    is_worthwhile = best != NONE and fleet.node[best].price < (1.0 - _EXCHANGE_SAVING) * fleet.node[only].price
-    if is_worthwhile and not state.has_started(fleet.node[best], 1, now):
+    is_worthwhile = best != NONE and fleet.node[best].price < (1.0 - EXCHANGE_SAVING) * fleet.node[only].price
+    carries_reserve = fleet.node[only].in_reserve == 0 or fleet.node[best].own_tps >= fleet.node[only].needed_tps
+    if is_worthwhile and carries_reserve and not state.has_started(fleet.node[best], 1, now):
         decide(fleet, best, reasons.EXCHANGE, now)
 
 

@@ -12,6 +12,8 @@ IDLE_S = 600.0
 """Time without a request after which a market needs no engine, unless starts are slow."""
 _FAST_S, _SLOW_S = 40.0, 160.0
 """Time constants of the two averages of demand whose difference is its trend."""
+_MIN_REQUESTS = 8.0
+"""Sparse demand is averaged over this many requests, within half of their deadline: a single one is no load."""
 _NOISE, _TREND_GAIN, _LAG_S = 1.2, 2.6, 20.0
 """A trend counts beyond this many standard errors, and with this gain, over a start and the lag of the averages."""
 _RESIDENT_S = 62.0
@@ -30,6 +32,17 @@ def is_young(node: Provider) -> bool:
 
 
 @jit
+def _sparse_s(node: Provider) -> float:
+    """The time in which _MIN_REQUESTS arrive, or 0 if that is less than the usual average covers."""
+    rate = 0.0
+    for tier in range(TIERS):
+        rate += node.market_demand[tier] / max(node.shape_output[tier] or node.tier_output[tier], 1.0)
+    rate *= max(node.fast_tps / max(node.latest_tps, 1e-9), 1.0)
+    window_s = min(_MIN_REQUESTS / max(rate, 1e-9), 0.5 * node.slo_s)
+    return window_s if window_s > _FAST_S else 0.0
+
+
+@jit
 def _average_demand(node: Provider, span_s: float) -> None:
     demand_tps = up_to(node.market_demand, TIERS - 1)
     has_arrivals = demand_tps > node.latest_tps or demand_tps > max(0.9 * node.fast_tps, 0.01)  # it rises, or it is steady
@@ -37,8 +50,9 @@ def _average_demand(node: Provider, span_s: float) -> None:
     node.latest_tps = demand_tps
     node.market_age_s = node.market_age_s + span_s if demand_tps > 0.0 and not is_idle(node) else 0.0
     age_s = max(node.market_age_s - _FAST_S, span_s, 1e-9)  # the published averages begin at 0
-    node.fast_tps += min(span_s / min(_FAST_S, age_s), 1.0) * (demand_tps - node.fast_tps)
-    node.slow_tps += min(span_s / min(_SLOW_S, 0.5 * age_s), 1.0) * (demand_tps - node.slow_tps)
+    sparse_s = _sparse_s(node)
+    node.fast_tps += min(span_s / max(min(_FAST_S, age_s), sparse_s), 1.0) * (demand_tps - node.fast_tps)
+    node.slow_tps += min(span_s / max(min(_SLOW_S, 0.5 * age_s), sparse_s), 1.0) * (demand_tps - node.slow_tps)
     node.slow_tps = min(node.slow_tps, 1.05 * node.fast_tps)  # so that a fall does not hide the next rise
 
 

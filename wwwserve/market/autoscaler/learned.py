@@ -30,7 +30,8 @@ INPUT_NAMES = (
 
 
 @jit
-def _engine_tps(node: Provider) -> float:
+def engine_tps(node: Provider) -> float:
+    """The goodput of an average engine."""
     return node.total_tps / node.market_engines
 
 
@@ -67,7 +68,7 @@ def record_market(node: Provider, usage: float, wait_s: float, span_s: float) ->
     node.history_s = 0.0 if node.unrecorded_s > MAX_GAP_S else node.history_s + span_s
     load = node.mean_load
     for window, window_s in enumerate(LOAD_WINDOWS_S):
-        load[window] += _weight(node, window_s) * (node.load_tps / _engine_tps(node) - load[window])
+        load[window] += _weight(node, window_s) * (node.load_tps / engine_tps(node) - load[window])
     for window, window_s in enumerate(PEAK_WINDOWS_S):
         node.peak_load[window] = max(load[0], node.peak_load[window] * math.exp(-node.unrecorded_s / window_s))
     node.peak_rise = max(load[1] - load[2], node.peak_rise * math.exp(-node.unrecorded_s / PEAK_WINDOWS_S[-1]))
@@ -124,7 +125,7 @@ def _demand_inputs(node: Provider) -> tuple[float, ...]:
 
 @jit
 def _supply_inputs(node: Provider) -> tuple[float, ...]:
-    running = node.running_tps / _engine_tps(node)
+    running = node.running_tps / engine_tps(node)
     return (
         3.0 * _log_ratio(node.mean_load[1], running) + 1.0,
         1.5 * _log_ratio(running, 3.0),
@@ -201,7 +202,7 @@ def apply_outputs(node: Provider, outputs: Sequence[float], now: float) -> None:
 
 @jit
 def required_tps(node: Provider, formula_tps: float, target_margin: float) -> float:
-    load_tps = node.mean_load[1] * _engine_tps(node)
+    load_tps = node.mean_load[1] * engine_tps(node)
     return max(math.exp(node.scale[LOAD]) * target_margin * load_tps, 0.6 * math.exp(2.0 * node.scale[FORMULA]) * formula_tps)
 
 

@@ -1,6 +1,7 @@
 """The size of the reserve: the capacity that a market of providers with a target keeps running, whatever their policies do.
 
-It comes from a formula, or from the factors of the learned reserve (learned.py). merit_order.py decides who runs.
+It comes from a formula, or from the factors of the learned reserve (learned.py). Both rest on the engines' profiles, so
+measured misses set a floor under them. merit_order.py decides who runs.
 """
 
 import math
@@ -15,6 +16,8 @@ HEADROOM = 1.1
 """Default of nodes and scenarios: goodput that runs, over the forecast demand."""
 _STANDING_SHARE, _SLOW_START_S = 0.42, 300.0
 """The forecast is unreliable over long cold starts, so this share of all goodput runs anyway, and less for faster starts."""
+_DOUBLING_START_S = 80.0
+"""That is at most the recent peak load, plus a jump that grows with the square of the start: here it equals the peak."""
 _HYSTERESIS = 1.1
 _CAUTION_PER_MINUTE, _CAUTION_S = 3.0, 200.0
 """Doublings of the reserve by a minute, or four requests, in which all miss; and the time constant with which they fade."""
@@ -26,6 +29,63 @@ _KEPT_RUNWAY_S, _KEPT_SHARE = 12 * 3600.0, 0.5
 """The credit that a provider keeps for peaks: this time of its engine, but at most this share of the initial credit."""
 _START_SHORTAGE = 1 / 3
 """Share of that credit which a provider with a released engine may spend."""
+_AIM = 0.7
+"""Share of the allowed misses beyond which a set of engines counts as too slow."""
+_EXCESS_MISSES, _EXCESS_S = 3.0, 2400.0
+"""That takes this many misses beyond the aim, plus those that the target allows in this time: a surge is no proof."""
+_SPARED_MISSES, _FLOOR_S = 12.0, 8 * 3600.0
+"""The set is tried again once the local users have missed this much less than the aim, or after this time."""
+_MIN_AGE_S = 1800.0
+"""Of the market's demand, before which misses only raise `caution`: its averages do not tell the usual load yet."""
+_SEEMS_ENOUGH, _SMALL_SET = 1.0, 2.5
+"""The goodput of a set that is blamed: at least this multiple of the load, and at most this one of the largest engine."""
+_SERVING_S = 300.0
+"""A miss is blamed on the smallest set that has served in this time."""
+_FLOOR_STEP, _FLOOR_HYSTERESIS = 0.5, 1.2
+"""The floor exceeds that set by this share of an engine. Engines start when it is this many times what runs."""
+_LOAD_DROP, _MAX_OVER_LOAD = 1.4, 4.0
+"""The floor follows a load that has fallen by the first factor. Beyond the second, it asks only for the largest engine."""
+
+
+@jit
+def record_serving(node: Provider, serving_tps: float, now: float) -> None:
+    if serving_tps <= 1.1 * node.least_serving_tps or now > node.least_serving_s + _SERVING_S:
+        node.least_serving_tps = serving_tps
+        node.least_serving_s = now
+
+
+@jit
+def _raise_floor(node: Provider) -> None:
+    engine_tps = learned.engine_tps(node)
+    load_tps = max(node.mean_load[1] * engine_tps, 1e-9)
+    floor_tps = node.least_serving_tps + _FLOOR_STEP * min(node.least_serving_tps, engine_tps)
+    floor_tps = min(floor_tps, max(_MAX_OVER_LOAD * load_tps, 0.8 * node.largest_tps))
+    node.miss_floor_tps = max(node.miss_floor_tps, floor_tps)
+    node.floor_over_load = max(node.floor_over_load, _LOAD_DROP * floor_tps / load_tps)
+    node.floor_until_s = node.reserve_s + _FLOOR_S
+
+
+@jit
+def _is_too_slow(node: Provider) -> bool:
+    """Whether to blame misses on a few engines whose profiles promise enough. In other cases, `caution` is the remedy."""
+    serving_tps = node.least_serving_tps
+    seems_enough = serving_tps > _SEEMS_ENOUGH * node.mean_load[1] * learned.engine_tps(node)
+    is_small = serving_tps < min(_SMALL_SET * node.largest_tps, 0.9 * node.total_tps)
+    return seems_enough and is_small and node.market_age_s > _MIN_AGE_S
+
+
+@jit
+def _count_excess(node: Provider, missed: bool) -> None:
+    allowed = 1.0 - node.target
+    proof = _EXCESS_MISSES + allowed * node.rate_slow * _EXCESS_S
+    node.excess_misses = max(node.excess_misses + missed - _AIM * allowed, -_SPARED_MISSES)
+    node.judged_misses = min(node.judged_misses, max(node.excess_misses, 0.0))
+    if node.excess_misses == -_SPARED_MISSES:
+        node.floor_until_s = 0.0
+    elif node.excess_misses > node.judged_misses + proof:
+        node.judged_misses = node.excess_misses = min(node.excess_misses, 3.0 * proof)
+        if _is_too_slow(node):
+            _raise_floor(node)
 
 
 @jit
@@ -34,6 +94,8 @@ def record_outcome(node: Provider, missed: bool) -> None:
     step = _CAUTION_PER_MINUTE * (missed - (1.0 - node.target)) / max(60.0 * node.rate_fast, 4.0)
     node.caution = min(max(node.caution + step, 0.0), _MAX_CAUTION)
     learned.record_outcome(node, missed)
+    if not node.disabled & MISS_FEEDBACK:
+        _count_excess(node, missed)
 
 
 @jit
@@ -76,7 +138,9 @@ def _formula_tps(node: Provider, headroom: float) -> float:
     caution = 0.0 if node.disabled & MISS_FEEDBACK else node.caution
     margin = headroom * _target_margin(node) * math.pow(2.0, caution)
     standing_tps = _STANDING_SHARE * min(node.start_s / _SLOW_START_S, 1.0) ** 2 * node.total_tps
-    return max(margin * node.load_tps * (1.0 + node.growth), standing_tps)
+    peak_tps = max(node.load_tps, node.peak_load[-1] * learned.engine_tps(node))
+    jump_tps = (1.0 + (node.start_s / _DOUBLING_START_S) ** 2) * peak_tps
+    return max(margin * node.load_tps * (1.0 + node.growth), min(standing_tps, jump_tps))
 
 
 @jit
@@ -91,15 +155,21 @@ def _required_tps(node: Provider) -> float:
 
 
 @jit
-def update(node: Provider, pace_s: float, span_s: float, now: float) -> None:
-    """Write `required_tps`, below which engines start; `pace_s` is the engine's time for a reference step."""
-    node.caution *= math.exp(-span_s / _CAUTION_S)
-    _record_pace(node, pace_s, now)
-    node.required_tps = _required_tps(node)
-    node.peak_needed_tps = max(node.required_tps, node.peak_needed_tps * math.exp(-span_s / (node.start_s + 60.0)))
+def floor_tps(node: Provider) -> float:
+    """The highest floor that misses have set, here or at a peer."""
+    return max(node.miss_floor_tps, node.peers_floor_tps) if node.market_age_s > 0.0 else 0.0
 
 
 @jit
-def kept_tps(node: Provider) -> float:
-    """The capacity that must remain after a release."""
-    return (learned.hysteresis(node) if node.is_learned == 1 else _HYSTERESIS) * node.peak_needed_tps
+def update(node: Provider, pace_s: float, span_s: float, now: float) -> None:
+    """Write `required_tps`, below which engines start, and `needed_tps`; `pace_s` is the engine's time for a reference step."""
+    node.caution *= math.exp(-span_s / _CAUTION_S)
+    _record_pace(node, pace_s, now)
+    if now >= node.floor_until_s:
+        node.floor_over_load = 0.0
+    node.miss_floor_tps = min(node.miss_floor_tps, node.floor_over_load * node.mean_load[2] * learned.engine_tps(node))
+    forecast_tps = _required_tps(node)
+    node.peak_needed_tps = max(forecast_tps, node.peak_needed_tps * math.exp(-span_s / (node.start_s + 60.0)))
+    hysteresis = learned.hysteresis(node) if node.is_learned == 1 else _HYSTERESIS
+    node.required_tps = max(forecast_tps, floor_tps(node) / _FLOOR_HYSTERESIS)
+    node.needed_tps = max(hysteresis * node.peak_needed_tps, floor_tps(node))

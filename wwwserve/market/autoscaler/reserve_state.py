@@ -11,7 +11,7 @@ PEAK_WINDOWS_S = 1800.0, 14400.0
 """Time constants of the history."""
 OUTPUT_NAMES = "load", "formula", "hysteresis"
 """What the learned reserve scales."""
-ORDER_REVERSAL, SLOW_ENGINE_HOLD, FORCED_ROUTING, MISS_FEEDBACK, DISTRUST, DEFERRED_PATIENCE = 1, 2, 4, 8, 16, 32
+SLOW_ENGINE_HOLD, FORCED_ROUTING, MISS_FEEDBACK, DISTRUST, DEFERRED_PATIENCE = 2, 4, 8, 16, 32
 """Mechanisms, as bits of `Reserve.disabled`."""
 OFF, ON, WATCHES = range(3)
 """States of the make-or-buy limit. The last only keeps its books, so that it applies in full once it is turned on."""
@@ -63,7 +63,36 @@ class Bills:
     must_make: int  # 1: its engine has to run
 
 
-class Reserve(ProviderLimits, History, Bills):
+class Standing:
+    """What standing.py remembers."""
+
+    standing: int  # as in membership.py
+    is_kept: int  # 1: its owner's settings or limits keep the engine on, whatever peers do
+    is_chosen: int  # 1: the cheapest set includes the engine
+    chose_s: float  # when that set was chosen
+    chose_among: int  # `market_engines` then
+    chosen_s: float  # for which it has included the released engine
+    exchanges: float  # recent starts in place of other engines
+    is_free: int  # 1: the engine runs, and no limit keeps its policy from releasing it
+    free_s: float
+    lingers_until_s: float
+    stay_s: float  # for which it last counted as staying on
+    unranked_spare_s: float  # for which unranked peers have run although the others were enough
+
+
+class MissFloor:
+    """What reserve.py remembers of sets of engines that have proved too slow."""
+
+    miss_floor_tps: float  # goodput that has to run, since local users missed the target with less; 0 = none
+    floor_over_load: float  # the most that it is of the market's load
+    floor_until_s: float
+    excess_misses: float  # beyond the aim; negative after fewer
+    judged_misses: float  # of these, those that the floor already reflects
+    least_serving_tps: float  # recent minimum of the engines that serve
+    least_serving_s: float  # when that was last seen
+
+
+class Reserve(ProviderLimits, History, Bills, Standing, MissFloor):
     in_reserve: int  # 1: it may neither release its engine nor stop selling
     must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
     must_start: int
@@ -79,14 +108,18 @@ class Reserve(ProviderLimits, History, Bills):
     slow_tps: float
     peak_needed_tps: float  # recent peak of the reserve
     gap_s: float  # for which the engines that serve or start have fallen short of it
-    released_seen: int  # engines of the market that are withdrawn
-    settled_s: float  # when that number changed
     market_engines: int  # of this model, the own one included
     total_tps: float  # their goodput
+    own_tps: float
+    largest_tps: float
     running_tps: float  # of those that sell or start
+    starting_tps: float  # of peers
     load_tps: float  # goodput that the present demand takes
     growth: float  # of that load within a cold start, as a share of it
     required_tps: float  # the reserve
+    needed_tps: float  # that must remain after a release
+    peers_needed_tps: float  # the most that a peer publishes
+    peers_floor_tps: float  # likewise, of `miss_floor_tps`
     is_learned: int  # 1: `scale` sizes the reserve; 0: the formula does
     sized_s: float  # when the learned reserve was last queried
     handed_over: int  # 1: the default provider decides in place of its policy

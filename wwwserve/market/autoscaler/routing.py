@@ -4,7 +4,8 @@ from collections.abc import MutableSequence
 
 from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD, LEVELS, PRICE, TIERS, level_count, mask_index, middle_price
 from wwwserve.market.autoscaler.reserve_state import FORCED_ROUTING
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
+from wwwserve.market.membership import Member
 from wwwserve.market.pricing import has_expensive_peers
 from wwwserve.market.provider import SERVING, Provider, up_to
 
@@ -17,6 +18,15 @@ _URGENT_BAND = 1.25
 @jit
 def is_used(node: Provider, tier: int) -> bool:
     return node.market_demand[tier] >= _USED_TIER_SHARE * node.latest_tps
+
+
+@hot
+def sells(node: Provider, row: Member) -> bool:
+    """Whether a peer takes a tier that has demand."""
+    for tier in range(TIERS):
+        if row.hosts[tier] == 1 and is_used(node, tier):
+            return row.withdrawn == 0
+    return False
 
 
 @jit
