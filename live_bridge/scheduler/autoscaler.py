@@ -98,7 +98,7 @@ class Autoscaler:
             if not node.make_or_buy:
                 clear_fields(node, _BILLS)
             if not node.target:
-                node.in_reserve = node.must_start = 0
+                node.in_reserve = node.must_start = node.needs_notice = 0
                 node.credit_shortage = node.needed_tps = node.miss_floor_tps = 0.0
         unused, self.fleets = self.fleets, []
         for members in self._groups() if self.limits.target_attainment else ():

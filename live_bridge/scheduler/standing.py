@@ -25,11 +25,13 @@ def standing_report(node: Provider, now: float) -> dict[str, str] | None:
 def explain_standing(node: Provider, now: float) -> str:
     if forecast.is_idle(node):
         return "the market has no demand"
+    if node.withdrawn and node.gap_s:
+        return "the running engines fall short of the market's reserve"
     if node.withdrawn and node.standing == CHOSEN:
         wait_s = max(math.ceil(standing.exchange_in_s(node)), 0)
         return f"it would replace engines that cost more, and starts if it is still enough in {wait_s} s"
     if node.withdrawn:
-        return "other engines cover the market's reserve, and this one is not clearly cheaper"
+        return "other engines cover the market's reserve, and running this one instead would not clearly save rent"
     return _explain_running(node, now)
 
 
@@ -41,13 +43,13 @@ def _explain_running(node: Provider, now: float) -> str:
     if forecast.is_young(node):
         return "the market's demand is not known yet"
     if node.standing == STAYS_ON:
-        cause = "its policy keeps it on" if standing.lingers(node, now) else "it stays on anyway"
+        cause = "it has kept running when the reserve did not need it" if standing.lingers(node, now) else "it stays on anyway"
         return f"{cause}, so the market's reserve counts on it first"
     if node.standing == CHOSEN:
         has_missed = reserve.floor_tps(node) >= node.needed_tps > 0.0
         return f"it is in {_CHEAPEST}" + ("; a smaller set has missed the target" if has_missed else "")
     if not node.in_reserve or node.power == STARTING:
         return f"it is not in {_CHEAPEST}"
-    if node.starting_tps:
-        return "it is being replaced, and runs until the cheaper engines serve"
+    if node.starting_tps and node.running_tps - node.own_tps >= node.needed_tps:
+        return "it is being replaced, and runs until the engines that are starting serve"
     return "the cheaper engines fall short of the market's reserve"

@@ -133,13 +133,13 @@ class ReserveNode:
             if isinstance(command, on.StartEngine):
                 self.tell(on.EngineStarted(command.engine))
 
-    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9, bid=()):
+    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9, bid=(), commit=0):
         for elapsed in range(0, seconds, 5):
             self.now += 5.0
             row = news("ann", 10 + int(self.now), wait_s=wait_s, hosts=hosts)
             row[4], row[-1] = usage, (0.0, 0.0, demand + growth * elapsed)
             self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL, *bid]]))
-            release = on.PolicyDecided(4, 2, 0, [(4, 2, 0, 2)] * (len(self.scheduler.engines) - 1), 2)
-            for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), release):
+            decision = on.PolicyDecided(4, 2, commit, [(4, 2, commit, 2)] * (len(self.scheduler.engines) - 1), 2)
+            for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), decision):
                 self.tell(event)
         return not self.scheduler.node.withdrawn

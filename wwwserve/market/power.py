@@ -15,15 +15,12 @@ RELEASE, START = 0, LEVELS - 1
 WARM_UP_ACTION = 0, 0, START
 """What a provider does until it has seen the market's demand: its engine runs, for its own users alone."""
 NOTICE_S = 15.0
-"""Time for which an engine under a target drains at least. If peers withdraw theirs at the same moment, it resumes at once."""
-_FEW_PEERS = 3
-"""Beside more running ones, the merit order alone keeps some on."""
+"""Time for which an engine of a reserve drains at least: if peers withdraw theirs at the same moment, it resumes at once."""
 
 
 @jit
 def gives_notice(node: Provider, now: float) -> bool:
-    shares_reserve = node.target > 0.0 and node.market_engines > 1 and node.required_tps > 0.0 and node.peers_alive <= _FEW_PEERS
-    return shares_reserve and node.power <= DRAINING and now < node.switched_s + NOTICE_S
+    return node.needs_notice == 1 and node.power <= DRAINING and now < node.switched_s + NOTICE_S
 
 
 @jit

@@ -137,7 +137,7 @@ DIGESTS_OF_0_7_0 = [
     (Episode(arguments=TWO_SELLERS, seed=1), "ca0909e799cc9e8c", [-23.78, -14.66, 2003.0]),
     (Episode(arguments=EQUAL_SELLERS, seed=2, policy="undercutter"), "dc752d17b5e1b39f", [-139.05, -71.17, 3885.93]),
     (Episode(seed=3, policy=V2), "21263c85de25c8bc", [4256.65, 2223.26, 28074.82]),
-    (Episode(arguments=TARGET, seed=3, policy=V2), "d8797fd399b3b0a6", [5179.64, 2675.38, 28025.99]),
+    (Episode(arguments=TARGET, seed=3, policy=V2), "d8797fd399b3b0a6", [5180.76, 2676.31, 28025.99]),
     (Episode(arguments=GAME, seed=4), "f8913775f94fc5eb", [211.15, 137.86, 1475.9]),
     (Episode(arguments=GAME, seed=5, policy="run/kept"), "4d6341d150cc8e7b", [189.17, 123.05, 1479.53]),
     (limited("02-reasoning-8-cloud", V2), "6bfd1e97e24db9c9", [3963.29, 1990.24, 28073.23]),
@@ -285,7 +285,7 @@ RELEASING = "constant:4-1-0-4"
 DIGESTS_OF_0_11_0 = [
     ("waves.yaml", MAKE_OR_BUY, 0, None, "270060d0e6052b2f", [2887.71, 1526.19, 26163.25]),
     ("waves.yaml", MAKE_OR_BUY, 1, RELEASING, "8e0d3c3d9654f01d", [1844.41, 928.4, 26076.06]),
-    ("waves.yaml", MAKE_OR_BUY | {"env.limits.reserve": "learned"}, 2, RELEASING, "3637e5b8a6ae0f79", [1611.27, 869.51, 25750.23]),
+    ("waves.yaml", MAKE_OR_BUY | {"env.limits.reserve": "learned"}, 2, RELEASING, "46621876c9a72e16", [1604.46, 865.78, 25748.17]),
     ("runs/auto/9e3db2a7993e/config.yaml", {}, 3, RELEASING, "ce48501eee42156b", [719.0, 367.15, 1195.36]),
     ("waves.yaml", {}, 4, "pricing_autoscaler", "bc16c72886a6f2a8", [6027.52, 3073.94, 25668.86]),
     ("waves.yaml", {}, 5, "tuned_pricing_rule", "1ef276723d1355ea", [3418.06, 1845.51, 23090.24]),
@@ -306,7 +306,7 @@ def test_make_or_buy_and_the_tuned_rules_are_as_in_0_11_0(file, overrides, seed,
 ADVISED_LIMITS = MAKE_OR_BUY | {"env.limits.reserve": "fallback"}
 DIGESTS_OF_0_12_0 = [
     ("waves.yaml", {}, 0, "ppo_router", {}, "fee8e8f412a498b5", [4085.23, 2113.81, 26599.98]),
-    ("waves.yaml", ADVISED_LIMITS, 1, "ppo_router", {}, "9c1953aa1cc5c380", [2425.82, 1265.81, 25036.98]),
+    ("waves.yaml", ADVISED_LIMITS, 1, "ppo_router", {}, "a48b17bab18eec89", [2321.4, 1221.43, 25047.8]),
     ("waves.yaml", {}, 2, "ppo_router:4-1-4-2", {}, "047ac49387665195", [1109.33, 581.28, 25530.35]),
     ("waves.yaml", {}, 3, "ppo_router", {0: "./kept", 1: "constant:4-1-4-2"}, "f3d630a095d6db8d", [3272.5, 1774.04, 28193.72]),
     ("waves.yaml", {}, 4, "./kept", {}, "14067057adf3906d", [1439.27, 592.32, 25177.85]),
@@ -431,7 +431,7 @@ def test_flat_actions_and_the_advised_limit_play_as_in_0_15_0(file, overrides, s
 def test_a_saved_episode_continues_with_its_quote_and_handover_as_in_0_15_0():
     env = pettingzoo.make("parallel", "wwwserve/market-v4", scenario="steady.yaml", market="terms.yaml", overrides=AS_TRAINED)
     env.restore(pickle.loads(Path("state.pickle").read_bytes()))
-    assert digest_of_steps(env, drawn_actions(env)) == ("dd39c9332735ca68", pytest.approx([2031.65, 975.23, 3731.86], abs=0.05))
+    assert digest_of_steps(env, drawn_actions(env)) == ("dd39c9332735ca68", pytest.approx([2031.65, 975.23, 3732.7], abs=0.05))
 
 
 OWN_TARGET = TARGET["overrides"]
@@ -481,7 +481,7 @@ ADVISED = AS_TRAINED | {"env.limits.reserve": "fallback", "env.limits.make_or_bu
 DIGESTS_OF_0_17_0 = [
     ("town.yaml", {}, 0, "./ppo_waves", "ddba7b0d1f02f81b", [2653.54, 1327.09, 6749.24]),
     ("town.yaml", ADVISED, 1, "./ppo_waves", "cd8caaeb0ebd80cb", [2995.44, 1477.2, 6177.69]),
-    ("./ppo_waves/card.yaml", ADVISED, 2, "./ppo_waves", "70a3a8cb6ef7cf6f", [2253.0, 1168.57, 24688.99]),
+    ("./ppo_waves/card.yaml", ADVISED, 2, "./ppo_waves", "5dced16f58f6e7d2", [2250.8, 1175.38, 24673.69]),
     (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "1ce68b5a1d75e6a5", [352.43, 199.99, 27312.21]),
 ]
 

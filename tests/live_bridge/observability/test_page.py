@@ -497,6 +497,7 @@ def test_a_lone_node_shows_its_day_its_savings_and_reasons_in_place_of_the_marke
     engine |= {"listed_s": 100.0, "last_start": None, "last_stop": {"at_s": 70.0, "reason": "<b>idle</b> for 5 s"}}
     lone = small(nodes=small()["nodes"][:1], flows=[])
     running = engine | {"name": "b", "state": "serving", "why_running": "capacity.min_running"}
+    running |= {"reserve": {"standing": "spare", "reason": "it is being replaced"}}
     lone["me"] |= {"engines": [engine, running], "cost": {"spent": 3.0, "always_on": 12.0, "dry_run": False}}
     lone["me"] |= {"tiers": {"flex": {"slo_s": 30.0, "attained": 30, "due": 40}}, "target": {"attainment": 0.99, "note": None}}
     lone["me"] |= {"day": {"t": [50.0, 100.0], "demand": [40.0, 8.0], "engines": [1.0, 0.2]}, "trade": {"gpu_cost": 3.0}}
@@ -506,6 +507,7 @@ def test_a_lone_node_shows_its_day_its_savings_and_reasons_in_place_of_the_marke
         for content in ("75% / target 99%", "flex within 30 s", "75% of always on", "8 to 40", "30 s ago: <b>idle</b> for 5 s"):
             assert content in body
         assert "Why b runs: capacity.min_running." in body and "Why a" not in body
+        assert "b and the reserve: it is being replaced." in body
         assert not any(word in body for word in ("market", "Credit", "Stake", "duel", "Wealth", "Price", "Margin", "sold"))
 
     look(browser, scene, lone)

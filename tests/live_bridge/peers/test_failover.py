@@ -88,7 +88,7 @@ def test_the_warm_up_keeps_never_even_if_the_reserve_has_masked_it(policy, decid
 def test_the_reserve_does_not_raise_a_fixed_never_after_the_warm_up(policy, forwards):
     node = ReserveNode()
     node.tell(limits(PROVIDER | {"policy": policy}))
-    node.runs_after(120)
+    assert node.runs_after(120, demand=900.0)
     assert (node.scheduler.node.forward_above[PATIENT] < NO_LIMIT) == forwards
 
 

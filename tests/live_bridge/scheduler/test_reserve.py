@@ -7,6 +7,7 @@ import pytest
 from live_bridge.scheduler import events as on
 from tests.live_bridge.schedulers import PATIENT, PROFILE, PROVIDER, URGENT, ReserveNode, limits
 from wwwserve.market.membership import CHOSEN, SPARE, STAYS_ON
+from wwwserve.market.provider import SERVING
 
 STARTING = {"hosts": (0, 0, 0), "usage": 0.0}
 
@@ -63,6 +64,33 @@ def test_an_owner_that_keeps_one_engine_on_exchanges_it_for_its_cheaper_one():
             node.runs_after(20, demand=10.0, hosts=(0, 0, 0))
         assert [engine.index for engine in node.scheduler.engines if not engine.node.withdrawn] == running
         assert node.scheduler.world.row[0].standing == STAYS_ON
+
+
+def test_engines_that_their_policy_has_long_kept_on_do_not_all_stop_at_once():
+    node = ReserveNode()
+    for index in range(1, 5):
+        node.tell(on.EngineAdded(index, asdict(PROFILE)))
+        node.tell(on.EngineConfigured(index, 0.2, True, 100.0, ["m"], market_cost_per_s=0.2))
+    node.runs_after(1500, demand=30.0, hosts=(0, 0, 0), commit=2)
+    node.runs_after(60, demand=30.0, hosts=(0, 0, 0))
+    assert sum(engine.node.starts for engine in node.scheduler.engines) == 0
+    assert any(engine.node.power == SERVING for engine in node.scheduler.engines)
+
+
+def test_an_unranked_peer_that_sells_nothing_is_in_no_set():
+    node = ReserveNode()
+    node.runs_after(200, demand=50.0, hosts=(0, 0, 0))
+    assert node.scheduler.node.standing == CHOSEN
+
+
+def test_misses_set_no_floor_on_a_node_with_several_models():
+    node = ReserveNode()
+    node.tell(on.EngineAdded(1, asdict(PROFILE)))
+    node.tell(on.EngineConfigured(1, 0.1, True, 100.0, ["other"], market_cost_per_s=0.1))
+    for _ in range(30):
+        node.tell(on.RequestArrived("r", PATIENT, 100, 1))
+        node.tell(on.RequestFinished("r", False, 1.0, is_missed=True))
+    assert not any(engine.node.miss_floor_tps for engine in node.scheduler.engines)
 
 
 def test_rising_demand_starts_the_engine_before_the_peer_is_full():

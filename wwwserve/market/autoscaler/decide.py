@@ -269,7 +269,9 @@ def _exchange(fleet: FleetState, now: float) -> None:
     if only == NONE or fleet.node[only].online == 0 or _is_held(fleet.node[only], fleet.limits, now):
         return
     best = demand.cheapest_sufficient(fleet)
-    is_worthwhile = best != NONE and fleet.node[best].price < (1.0 - EXCHANGE_SAVING) * fleet.node[only].price
+    if best == NONE:
+        return
+    is_worthwhile = fleet.node[best].price < (1.0 - EXCHANGE_SAVING) * fleet.node[only].price
     carries_reserve = fleet.node[only].in_reserve == 0 or fleet.node[best].own_tps >= fleet.node[only].needed_tps
     if is_worthwhile and carries_reserve and not state.has_started(fleet.node[best], 1, now):
         decide(fleet, best, reasons.EXCHANGE, now)

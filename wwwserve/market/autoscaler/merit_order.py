@@ -21,6 +21,8 @@ _TIER_COVER = 0.25
 """Share of a tier's demand that the first sellers have to host. The others may specialise."""
 _GOSSIP_S = 10.0
 """Time that news takes to spread."""
+_FEW_PEERS = 3
+"""Among more running ones, it is too unlikely that the standings of all change before that."""
 
 
 class Supply(NamedTuple):
@@ -126,6 +128,9 @@ def survey(
     others_tps = supply.selling_tps if standing.lingers(node, now) else supply.ahead_tps
     is_short = not is_covered or others_tps < node.needed_tps
     node.in_reserve = int(not forecast.is_idle(node) and (is_alone or forecast.is_young(node) or is_short))
+    if node.withdrawn == 0:
+        may_disagree = node.peers_alive <= _FEW_PEERS or supply.unranked_tps > 0.0 or standing.lingers(node, now)
+        node.needs_notice = int(may_disagree and node.market_engines > 1 and node.required_tps > 0.0)
     # those ahead get time to close a gap, and the longer it stays open, the more providers step in
     node.gap_s = node.gap_s + span_s if gap_tps > 0.0 else 0.0
     is_next = node.power == DRAINING or supply.standby_tps < gap_tps + max(gap_tps, node.own_tps) * (node.gap_s // _GOSSIP_S)

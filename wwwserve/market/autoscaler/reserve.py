@@ -94,7 +94,7 @@ def record_outcome(node: Provider, missed: bool) -> None:
     step = _CAUTION_PER_MINUTE * (missed - (1.0 - node.target)) / max(60.0 * node.rate_fast, 4.0)
     node.caution = min(max(node.caution + step, 0.0), _MAX_CAUTION)
     learned.record_outcome(node, missed)
-    if not node.disabled & MISS_FEEDBACK:
+    if node.target > 0.0 and node.market_engines > 0 and not node.disabled & MISS_FEEDBACK:
         _count_excess(node, missed)
 
 

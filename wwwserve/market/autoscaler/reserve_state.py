@@ -96,6 +96,7 @@ class Reserve(ProviderLimits, History, Bills, Standing, MissFloor):
     in_reserve: int  # 1: it may neither release its engine nor stop selling
     must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
     must_start: int
+    needs_notice: int  # 1: the peers that it counts on might count on it
     trusted_pace_s: float  # duration of a reference step at the start, or when its engine last proved slower
     slow_until_s: float  # until when its caution stays at the maximum after that
     caution: float  # doublings of the reserve, after misses of its own users

@@ -27,8 +27,8 @@ _WAIT_S = 300.0
 """Plus two cold starts: for this long a cheaper set has to be enough, or a spare engine to keep running, before others act."""
 _FORGET_EXCHANGE_S = 6 * 3600.0
 """An exchange doubles the wait for the next one, for this long or until the demand ends."""
-_STAY_S = 1800.0
-"""Time for which such a spare engine counts as staying on, while the reserve hides whether it would. It doubles each time."""
+_STAY_S, _MAX_STAY_S = 1800.0, 8 * 3600.0
+"""Time for which such a spare engine counts as staying on, while the reserve hides whether it would. It doubles until a release."""
 
 
 @hot
@@ -86,7 +86,7 @@ def choose(node: Provider, rows: Sequence[Member], scratch: Sequence[Candidate],
     own = end = node.first
     for index in peers:
         row = rows[index]
-        can_run = row.withdrawn == 0 or (node.withdrawn == 1 and row.standing != UNRANKED)
+        can_run = sells(node, row) if row.standing == UNRANKED else row.withdrawn == 0 or node.withdrawn == 1
         if index != own_row and not (can_run and is_rival(node, row)):
             continue
         tps = max(mixed_goodput(node, row), 1e-9)
@@ -111,19 +111,24 @@ def lingers(node: Provider, now: float) -> bool:
 
 
 @jit
+def _watch_policy(node: Provider, span_s: float, now: float) -> None:
+    was_away = node.down == 1 or span_s > 0.2 * _WAIT_S
+    node.free_s = node.free_s + span_s if node.is_free == 1 and not was_away else 0.0
+    if node.withdrawn == 1 or was_away:
+        node.lingers_until_s = node.stay_s = 0.0
+    elif node.free_s > _wait_s(node):
+        if not lingers(node, now):
+            node.stay_s = min(max(2.0 * node.stay_s, _STAY_S), _MAX_STAY_S)
+        node.lingers_until_s = now + node.stay_s
+
+
+@jit
 def update(node: Provider, lacks_credit: bool, span_s: float, now: float) -> None:
     """Write `standing`."""
     node.exchanges = 0.0 if forecast.is_idle(node) else max(node.exchanges - span_s / _FORGET_EXCHANGE_S, 0.0)
     is_waiting = node.is_chosen == 1 and node.withdrawn == 1 and not forecast.is_idle(node)
     node.chosen_s = node.chosen_s + span_s if is_waiting else 0.0
-    is_free = node.is_free == 1 and node.down == 0 and span_s < 0.2 * _WAIT_S  # a longer gap is an outage
-    node.free_s = node.free_s + span_s if is_free else 0.0
-    if node.withdrawn == 1:
-        node.lingers_until_s = 0.0
-    elif node.free_s > _wait_s(node):
-        if not lingers(node, now):
-            node.stay_s = max(2.0 * node.stay_s, _STAY_S)
-        node.lingers_until_s = now + node.stay_s
+    _watch_policy(node, span_s, now)
     if node.withdrawn == 0 and (node.is_kept == 1 or lacks_credit or lingers(node, now)):
         node.standing = STAYS_ON
     elif node.withdrawn == 0 and (node.market_engines == 1 or forecast.is_young(node)):
