@@ -17,7 +17,7 @@ HEADROOM = 1.1
 _STANDING_SHARE, _SLOW_START_S = 0.42, 300.0
 """The forecast is unreliable over long cold starts, so this share of all goodput runs anyway, and less for faster starts."""
 _DOUBLING_START_S = 80.0
-"""That is at most the recent peak load, plus a jump that grows with the square of the start: here it equals the peak."""
+"""That share is capped at twice the recent peak load for a start of this length, and at much more for slower ones."""
 _HYSTERESIS = 1.1
 _CAUTION_PER_MINUTE, _CAUTION_S = 3.0, 200.0
 """Doublings of the reserve by a minute, or four requests, in which all miss; and the time constant with which they fade."""
@@ -37,8 +37,8 @@ _SPARED_MISSES, _FLOOR_S = 12.0, 8 * 3600.0
 """The set is tried again once the local users have missed this much less than the aim, or after this time."""
 _MIN_AGE_S = 1800.0
 """Of the market's demand, before which misses only raise `caution`: its averages do not tell the usual load yet."""
-_SEEMS_ENOUGH, _SMALL_SET = 1.0, 2.5
-"""The goodput of a set that is blamed: at least this multiple of the load, and at most this one of the largest engine."""
+_SMALL_SET = 2.5
+"""The most goodput of a set that is blamed, as a multiple of the largest engine."""
 _SERVING_S = 300.0
 """A miss is blamed on the smallest set that has served in this time."""
 _FLOOR_STEP, _FLOOR_HYSTERESIS = 0.5, 1.2
@@ -69,7 +69,7 @@ def _raise_floor(node: Provider) -> None:
 def _is_too_slow(node: Provider) -> bool:
     """Whether to blame misses on a few engines whose profiles promise enough. In other cases, `caution` is the remedy."""
     serving_tps = node.least_serving_tps
-    seems_enough = serving_tps > _SEEMS_ENOUGH * node.mean_load[1] * learned.engine_tps(node)
+    seems_enough = serving_tps > node.mean_load[1] * learned.engine_tps(node)
     is_small = serving_tps < min(_SMALL_SET * node.largest_tps, 0.9 * node.total_tps)
     return seems_enough and is_small and node.market_age_s > _MIN_AGE_S
 
