@@ -36,6 +36,8 @@ def explain_standing(node: Provider, now: float) -> str:
 
 
 def _explain_running(node: Provider, now: float) -> str:
+    if counts_on_no_peer(node) and now < node.slow_until_s:
+        return "it has proved slower than its profile, so for a few minutes it counts on no peer"
     if counts_on_no_peer(node):
         return "its credit is short" if reserve.is_short_of_credit(node) else "it counts on no peer"
     if node.market_engines < 2:

@@ -16,13 +16,13 @@ STEPS_PER_MINUTE = 3
 
 def owner(gpu, cost, rate=0.1, schedule=None, **more):
     demand = {"unit": "requests_per_s", "schedule": schedule or [[86400, rate, rate]]}
-    group = {"count": 1, "profiles": [f"{gpu}_qwen3_8b"], "cost_per_hour": cost, "regions": ["europe"], "workloads": ["chat"]}
+    group = {"count": 1, "profiles": [f"{gpu}_qwen3_8b"], "cost_per_hour": cost, "regions": ["europe"], "workloads": ["users"]}
     return group | {"start_s": [60, 60], "demand": demand} | more
 
 
 class Market:
-    def __init__(self, folder, *owners, policies=None, recorded=None, episodes=1, settings=None):
-        values = {"defaults": ["recorded"], "name": "friends", "workloads": {"chat": CHAT}, "providers": list(owners)}
+    def __init__(self, folder, *owners, policies=None, workload=CHAT, recorded=None, episodes=1, settings=None):
+        values = {"defaults": ["recorded"], "name": "friends", "workloads": {"users": workload}, "providers": list(owners)}
         values |= {"recorded": {"source": recorded} if recorded else None}
         (folder / "friends.yaml").write_text(yaml.safe_dump(values))
         scenario = wwwserve.scenario(str(folder / "friends.yaml"))
@@ -107,6 +107,13 @@ def test_owners_with_different_headrooms_do_not_keep_a_second_engine_on(tmp_path
     market = Market(tmp_path, owner("rtx4090", 1.1), owner("h100", 4.2), settings={"env.limits.reserve": "formula"})
     market.node["headroom"][1] = 30.0
     assert market.after(5) == market.after(60) == [1] and not market.node["starts"].any()
+
+
+def test_a_small_engine_carries_a_higher_load_where_requests_may_queue(tmp_path):
+    owners = owner("rtx3090", 0.6, 0.04), owner("h100", 4.2, 0.05)
+    patient = {"lengths": "reasoning", "slo_s": 400, "max_tokens": 4096, "service_tier": "default"}
+    market = Market(tmp_path, *owners, workload=patient, settings={"env.size_estimator": True})
+    assert np.mean([market.after(10) == [0] for _ in range(60)]) > 0.8 and not market.outcomes[1]
 
 
 @pytest.mark.long

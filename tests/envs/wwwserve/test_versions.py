@@ -143,7 +143,7 @@ DIGESTS_OF_0_7_0 = [
     (limited("02-reasoning-8-cloud", V2), "6bfd1e97e24db9c9", [3963.29, 1990.24, 28073.23]),
     (limited("08-two-tiers-3-cloud", None), "a0f774ef10c1cf4d", [7489.81, 3813.07, 10724.39]),
     (limited("12-reasoning-4-process", V2, SLOW), "1f025a663882fbaa", [2090.73, 954.18, 14015.93]),
-    (limited("10-chat-4-container", "constant:4-2-0-2", UNNOTICED), "da6dfdcbf12f8fa6", [2334.96, 1198.76, 13317.09]),
+    (limited("10-chat-4-container", "constant:4-2-0-2", UNNOTICED), "d47957182bdab29a", [939.17, 518.56, 13325.78]),
     (limited("10-chat-4-container", V2, SLOW), "e78f1115df875d34", [23717.7, 11638.84, 13116.63]),
     (limited("00-chat-3-process", None, REJECTING), "809d1e42d6d61ab6", [23407.96, 11345.38, 9437.09]),
     (limited("14-agents-8-cloud", V2), "e72fa778aeba04c8", [1638.3, 841.71, 23743.8]),
@@ -187,10 +187,10 @@ CLIENTS = {"recorded.source": "servegen_m_large_clients", "recorded.split": "tra
 OWN_RESERVE = {"recorded.source": "azure2024_code", "limits.reserve": "./reserve_run/kept", "limits.headroom": 1.3}
 OWN_COUNTS = {"recorded.source": "counts.csv", "limits.target_attainment": None, "limits.reserve": "formula"}
 DIGESTS_OF_0_8_0 = [
-    ("days.yaml", {}, 0, V3, "a189dfa2f257b39a", [3091.71, 1575.46, 21036.22]),
-    ("days.yaml", {"limits.reserve": "formula"}, 0, V3, "4d2b8120450cb761", [3087.94, 1570.38, 21026.41]),
+    ("days.yaml", {}, 0, V3, "2c200fc0a3e0fdfa", [3091.71, 1575.46, 21036.22]),
+    ("days.yaml", {"limits.reserve": "formula"}, 0, V3, "9b8ab056c5f2ab3a", [3087.94, 1570.38, 21026.41]),
     # the next four differ from 0.8.0, which scaled their demand by the peak of a test day
-    ("days.yaml", CLIENTS, 1, None, "e1b5b3f86f9afea9", [-227.37, -97.44, 17937.09]),
+    ("days.yaml", CLIENTS, 1, None, "82b073e0deb365d4", [-218.45, -108.26, 17965.34]),
     ("days.yaml", OWN_RESERVE, 2, "provider_run/kept", "3f0f19327b87ff3c", [483.68, 238.65, 16195.1]),
     ("days.yaml", OWN_COUNTS, 3, None, "1d6c79e21783de1d", [-42.95, -46.24, 21704.44]),
     ("csv_run/config.yaml", {"recorded.split": "test"}, 4, "csv_run/kept", "ec1a0135a86aeca2", [696.61, 348.25, 7543.56]),
@@ -228,10 +228,10 @@ DIGESTS_OF_0_9_0 = [
     (None, {}, 1, V4, "aa63d2028b5725c2", [2907.34, 1565.38, 23867.66]),
     ("days.yaml", {}, 2, None, "01099ce62dc2a23a", [1244.1, 633.47, 20067.84]),
     ("days.yaml", {"recorded.source": "azure2024_conv"} | FALLBACK, 3, V4, "afaea33c28f5caa3", [979.26, 522.29, 18315.66]),
-    ("days.yaml", ANY_HOUR, 4, None, "82b2cd298d6d5be0", [-426.61, -232.55, 18494.29]),
+    ("days.yaml", ANY_HOUR, 4, None, "1930b94cce52773f", [-424.53, -226.54, 18499.4]),
     ("days.yaml", PROMETHEUS | MIXED_LIMITS, 5, V4, "be10411d797f3328", [1671.42, 733.82, 20535.66]),
     (FINETUNED, {"recorded.split": "train"}, 6, "finetune_run/kept", "40d53827eefe1eb8", [619.45, 295.86, 4712.64]),
-    (FINETUNED, TRAINED_RESERVE, 7, V4, "1cac18cc3ed56654", [625.23, 316.65, 4605.61]),
+    (FINETUNED, TRAINED_RESERVE, 7, V4, "5884af5088d78d51", [625.23, 316.65, 4608.55]),
 ]
 
 
@@ -285,7 +285,7 @@ RELEASING = "constant:4-1-0-4"
 DIGESTS_OF_0_11_0 = [
     ("waves.yaml", MAKE_OR_BUY, 0, None, "270060d0e6052b2f", [2887.71, 1526.19, 26163.25]),
     ("waves.yaml", MAKE_OR_BUY, 1, RELEASING, "8e0d3c3d9654f01d", [1844.41, 928.4, 26076.06]),
-    ("waves.yaml", MAKE_OR_BUY | {"env.limits.reserve": "learned"}, 2, RELEASING, "46621876c9a72e16", [1604.46, 865.78, 25748.17]),
+    ("waves.yaml", MAKE_OR_BUY | {"env.limits.reserve": "learned"}, 2, RELEASING, "0454cc7197f03897", [1907.6, 1018.55, 25844.54]),
     ("runs/auto/9e3db2a7993e/config.yaml", {}, 3, RELEASING, "ce48501eee42156b", [719.0, 367.15, 1195.36]),
     ("waves.yaml", {}, 4, "pricing_autoscaler", "bc16c72886a6f2a8", [6027.52, 3073.94, 25668.86]),
     ("waves.yaml", {}, 5, "tuned_pricing_rule", "1ef276723d1355ea", [3418.06, 1845.51, 23090.24]),
@@ -397,7 +397,7 @@ DIGESTS_OF_0_15_0 = [
     ("town.yaml", WITHOUT_PRICE_CHECK, 3, "./lifted", EXPENSIVE_PEERS, "06f48335b7069d49", [2169.95, 1171.4, 7302.0]),
     ("town.yaml", AS_TRAINED, 3, "./sweep/0_/limited", EXPENSIVE_PEERS, "438f203e4dce8b75", [1720.08, 857.11, 7235.35]),
     ("steady.yaml", WITHOUT_PRICE_CHECK, 6, "./lifted", EXPENSIVE_PEERS, "7293764ac2de288e", [2621.6, 1309.54, 7171.27]),
-    ("town.yaml", ADVISED_MAKE_OR_BUY, 4, "./lifted", EXPENSIVE_PEERS, "628180e9006cf058", [2703.43, 1514.55, 7291.33]),
+    ("town.yaml", ADVISED_MAKE_OR_BUY, 4, "./lifted", EXPENSIVE_PEERS, "d611717ce07ce483", [2704.57, 1513.85, 7289.51]),
     ("shop.yaml", {}, 5, "./dqn:x-x-x-2", {}, "70ef9e3196136886", [978.06, 504.4, 5729.63]),
     ("former.yaml", {}, 5, "./dqn:x-x-x-2", {}, "c056e54954e13d39", [1278.09, 647.48, 5729.7]),
 ]
@@ -438,11 +438,11 @@ OWN_TARGET = TARGET["overrides"]
 CHECKED, UNCHECKED = ({"env.limits.check_prices": check} for check in (True, False))
 TRAINED = "./runs/auto/e48706db5f3a/ppo_wwwserve"
 DIGESTS_OF_0_16_0 = [
-    ("town.yaml", OWN_TARGET | CHECKED, 0, "ppo_provider_v4", "0293e86998350bcd", [2374.25, 1214.18, 7101.23]),
-    ("town.yaml", OWN_TARGET | UNCHECKED, 0, "ppo_provider_v4", "67a57214315f5993", [2398.19, 1235.03, 7086.03]),
-    ("town.yaml", OWN_TARGET, 0, "ppo_provider_v4", "67a57214315f5993", [2398.19, 1235.03, 7086.03]),
-    ("steady.yaml", AS_TRAINED, 2, TRAINED, "7e44c562187c6358", [2601.97, 1329.56, 7305.32]),
-    ("steady.yaml", AS_TRAINED | UNCHECKED, 2, TRAINED, "4156989315732d2d", [2632.27, 1341.18, 7363.24]),
+    ("town.yaml", OWN_TARGET | CHECKED, 0, "ppo_provider_v4", "f18dc724088c3c47", [2374.25, 1214.18, 7097.79]),
+    ("town.yaml", OWN_TARGET | UNCHECKED, 0, "ppo_provider_v4", "30d0b60b12d7ba90", [2398.19, 1235.03, 7083.7]),
+    ("town.yaml", OWN_TARGET, 0, "ppo_provider_v4", "30d0b60b12d7ba90", [2398.19, 1235.03, 7083.7]),
+    ("steady.yaml", AS_TRAINED, 2, TRAINED, "464dbfcc668d5330", [2601.97, 1329.56, 7305.32]),
+    ("steady.yaml", AS_TRAINED | UNCHECKED, 2, TRAINED, "5c573b1eea37dc00", [2632.27, 1341.18, 7363.24]),
     ("steady.yaml", AS_TRAINED | OWN_TARGET | CHECKED, 2, "ppo_router", "7613d2eba12eb7c3", [2585.69, 1313.69, 7288.16]),
     ("steady.yaml", AS_TRAINED | OWN_TARGET, 2, "ppo_router", "693b26361f1015af", [2697.0, 1383.66, 7355.56]),
     (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "bc86afb1201228c3", [189.56, 126.16, 27321.09]),
@@ -480,7 +480,7 @@ def test_a_saved_episode_and_the_next_one_have_the_holds_and_handover_of_0_16_0(
 ADVISED = AS_TRAINED | {"env.limits.reserve": "fallback", "env.limits.make_or_buy": False}
 DIGESTS_OF_0_17_0 = [
     ("town.yaml", {}, 0, "./ppo_waves", "ddba7b0d1f02f81b", [2653.54, 1327.09, 6749.24]),
-    ("town.yaml", ADVISED, 1, "./ppo_waves", "cd8caaeb0ebd80cb", [2995.44, 1477.2, 6177.69]),
+    ("town.yaml", ADVISED, 1, "./ppo_waves", "cf5ea8dbc7a475b7", [2995.73, 1478.26, 6177.72]),
     ("./ppo_waves/card.yaml", ADVISED, 2, "./ppo_waves", "5dced16f58f6e7d2", [2250.8, 1175.38, 24673.69]),
     (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "1ce68b5a1d75e6a5", [352.43, 199.99, 27312.21]),
 ]
@@ -507,7 +507,7 @@ def test_a_state_saved_by_numpy_continues_as_in_0_17_0():
     env = wwwserve.market_v4.parallel_env("town.yaml", market="terms.yaml", overrides=ADVISED)
     with np.load("saved/state.npz") as state:
         env.restore(dict(state))
-    assert digest_of_steps(env, drawn_actions(env)) == ("b3efa2a4b9e40e99", pytest.approx([665.91, 308.33, 2149.22], abs=0.05))
+    assert digest_of_steps(env, drawn_actions(env)) == ("63b725daba66d2d9", pytest.approx([665.91, 308.33, 2149.22], abs=0.05))
 
 
 @pytest.mark.parametrize(
@@ -582,7 +582,7 @@ def test_a_saved_state_hands_over_as_in_0_18_0():
     env = wwwserve.market_v4.parallel_env("town.yaml", overrides=AS_TRAINED)
     with np.load("state.npz") as state:
         env.restore(dict(state))
-    assert digest_of_steps(env, drawn_actions(env)) == ("79422a883a351552", pytest.approx([631.46, 279.88, 2142.26], abs=0.05))
+    assert digest_of_steps(env, drawn_actions(env)) == ("2a8d21760c7b03c9", pytest.approx([632.5, 280.12, 2137.61], abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:

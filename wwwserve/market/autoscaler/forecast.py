@@ -75,4 +75,7 @@ def update(node: Provider, profile: EngineProfile, own_tps: float, span_s: float
     node.growth = _TREND_GAIN * max(trend - noise, 0.0) * (node.start_s + _LAG_S) / (_SLOW_S - _FAST_S)
     cached = _RESIDENT_S * context * own_tps / (BLOCK_TOKENS * profile.kv_blocks)
     load_tps = level_tps * max(cached, 1.0)
-    node.load_tps = load_tps + math.sqrt(load_tps * own_tps / node.places)  # square-root staffing: few requests in flight vary more
+    # square-root staffing: few requests in flight vary more. Without objectives for tokens, a queue absorbs some of that
+    stream_tps = own_tps / node.places
+    exposure = 1.0 if node.admission else min(1.0 / max(rate * stream_tps * node.slo_s, 1e-9), 1.0)
+    node.load_tps = load_tps + math.sqrt(exposure * load_tps * stream_tps)
