@@ -1087,7 +1087,13 @@ def test_a_stored_search_is_not_taken_for_other_settings_or_newer_weights(releas
 def test_a_stopped_search_for_responses_continues(release):
     [folder] = Path("runs/stopped").iterdir()
     before = {file: file.read_bytes() for file in folder.glob("*.json")}
-    assert exploit_of_ppo_node("runs/stopped", "effort=0.005").responses == [folder.absolute() / "response"]
+    result = exploit_of_ppo_node("runs/stopped", "effort=0.005")
+    assert result.responses == [folder.absolute() / "response"]
+    market = _target_of("./ppo_node", ["env=town.yaml", "effort=0.005", "output=runs/stopped"]).market
+    for name in "constant", "rule", "continued":
+        assert result.searches[0].results[name]["chosen"] == json.loads((folder / f"{name}.json").read_bytes())["chosen"]
+    constant = result.searches[0].results["constant"]
+    assert constant["test"] == market.scores(constant["chosen"])["test"]
     assert {file: file.read_bytes() for file in before} == before
     assert (folder / "ppo/ppo.log").read_text().count(" 1,024 of ") == 1, "the first update is not repeated"
 
