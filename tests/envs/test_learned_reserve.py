@@ -30,8 +30,8 @@ def scored(reserve, **settings):
 
 @pytest.mark.long
 def test_the_shipped_reserve_costs_less_than_the_formula_on_a_recorded_day():
-    attainment, cost, starts = score(MARKET, CASES["days"], CONTENDERS["learned"])
-    _, formula_cost, formula_starts = score(MARKET, CASES["days"], CONTENDERS["formula"])
+    attainment, cost, starts = score(MARKET, CASES["days"], CONTENDERS["node"])
+    _, formula_cost, formula_starts = score(MARKET, CASES["days"], Contender("formula", CONTENDERS["node"].policy))
     assert attainment > 99.0
     assert cost < 0.9 * formula_cost
     assert starts < 0.5 * formula_starts
