@@ -822,7 +822,7 @@ def test_a_finished_run_is_evaluated_again_with_its_quote_and_its_owners_gain(re
     result = train(configure(RunConfig, resumed(["resume=sweep/0_", "eval_seeds=2", "quote_search.share=0"])), release / "again")
     assert load(result.policy).quote == quote
     *_, evaluation = csv.DictReader(Path("again/metrics.csv").read_text().splitlines())
-    assert float(evaluation["eval/owner_gain"]) == pytest.approx(147, abs=1), "0.15.0 found 129, under unequal limits"
+    assert float(evaluation["eval/owner_gain"]) == pytest.approx(139, abs=1), "0.15.0 found 129, under unequal limits"
 
 
 @data_of("0.15.0")

@@ -106,7 +106,7 @@ async def test_members_share_one_rate_and_a_removed_creditor_is_paid(tmp_path, c
         backup = tmp_path / "backup"
         assert await asyncio.to_thread(main, ["ledger", "backup", str(folders[ANN]), str(backup)]) == 0
         await nodes.tell(ANN, signal.SIGTERM)
-        *_, line = (line for line in (folders[ANN] / "event_log.jsonl").read_text().splitlines() if "EngineConfigured" in line)
+        *_, line = (line for line in (folders[ANN] / "event_log.jsonl").read_text().splitlines() if '["EngineConfigured",' in line)
         engine_costs = EngineConfigured(*json.loads(line)[1][1:])
         assert engine_costs.market_cost_per_s == engine_costs.cost_per_s == pytest.approx(0.1), "0.2 credits, in misses of 2"
         shutil.rmtree(folders[ANN])

@@ -304,7 +304,7 @@ async def test_the_scheduler_sees_the_progress_of_a_stream_with_several_tokens_p
         answer = asyncio.create_task(nodes.ask(stream=True, max_tokens=500))
 
         async def has_48_tokens() -> bool:
-            return bool(re.search(r'"Tick".*:48}', (nodes.data_dirs[0] / "event_log.jsonl").read_text()))
+            return bool(re.search(r'"Tick",.*:48}', (nodes.data_dirs[0] / "event_log.jsonl").read_text()))
 
         await nodes.until(has_48_tokens)
         hold.set()

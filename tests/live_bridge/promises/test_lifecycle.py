@@ -294,7 +294,7 @@ async def test_requests_that_still_wait_at_the_end_of_a_shutdown_get_an_error(tm
         answers = asyncio.gather(*(nodes.ask(stream=is_streamed) for is_streamed in (True, False) * 4))
 
         async def have_arrived() -> bool:
-            return (nodes.data_dirs[0] / "event_log.jsonl").read_text().count('"RequestArrived"') == 8
+            return (nodes.data_dirs[0] / "event_log.jsonl").read_text().count('["RequestArrived",') == 8
 
         await nodes.until(have_arrived)
         assert await nodes.tell(0, signal.SIGTERM) == 0
