@@ -56,4 +56,4 @@ async def test_the_cheapest_engine_ends_up_running_alone_and_no_request_fails_in
         assert any(name == "cas" and "would replace" in reason for name, reason in reasons)
         assert any(name == "bob" and "is being replaced" in reason for name, reason in reasons)
         listed = (await command(folders[0], "list")).splitlines()[1:]
-        assert {row.split()[1]: float(row.split()[-2]) for row in listed} == COSTS | {"bob": 3}
+        assert {row.split()[1]: float(row.split()[-1]) for row in listed} == COSTS | {"bob": 3}

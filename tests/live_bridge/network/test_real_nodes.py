@@ -59,7 +59,7 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
             engines[ANN].model = model
             await nodes.get("/v1/models", ANN)
             await nodes.until(is_true)
-        assert (await command(folders[ANN], "list")).split()[-6:] == ["bob", "member", "-", "relayed", "1", version()]
+        assert (await command(folders[ANN], "list")).split()[-6:] == ["bob", "member", "-", "relayed", version(), "1"]
         await command(folders[FOUNDER], "successor", "heir")
         for at, words, reason in (
             (ANN, ("invite", 1.0), "only the keeper"),
