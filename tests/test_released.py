@@ -527,7 +527,7 @@ def test_the_network_restarts_returns_the_escrow_and_trades(release):
         for name, earned in ("keeper", 1.54), ("heir", 2.76), ("hidden", 0.8356):
             assert statement_totals(name, "sold", "earned") == pytest.approx([4, earned])
         assert_all_pairs_trade(keeper=keeper, heir=heir, hidden=hidden)
-        assert eventually(lambda: len(re.findall(r"(?m) \d+\.\d+\.\d+$", live_bridge("members", "--data-dir=keeper"))) == 3)
+        assert eventually(lambda: len(re.findall(r" \d+\.\d+\.\d+ ", live_bridge("members", "--data-dir=keeper"))) == 3)
 
 
 @data_of("0.10.0")
