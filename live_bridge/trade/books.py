@@ -57,6 +57,10 @@ CREATE TABLE IF NOT EXISTS tab_trades (
     ledger TEXT, payer TEXT, payee TEXT, day TEXT, model TEXT, requests INTEGER, micro INTEGER, unverified INTEGER,
     prompt INTEGER, cached INTEGER, output INTEGER, PRIMARY KEY (ledger, day, payer, payee, model)
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS standby_accounts (peer TEXT, is_sale INTEGER, due REAL, PRIMARY KEY (peer, is_sale)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS standby_charges (
+    day TEXT, model TEXT, peer TEXT, is_sale INTEGER, micro INTEGER, PRIMARY KEY (day, model, peer, is_sale)
+) WITHOUT ROWID;
 """
 _ADD_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro"
 _RAISE_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = max(micro, excluded.micro)"
@@ -75,6 +79,10 @@ _ADD_TAB_TRADE = """
 INSERT INTO tab_trades VALUES (?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?) ON CONFLICT (ledger, day, payer, payee, model) DO UPDATE SET
 requests = requests + 1, micro = micro + excluded.micro, unverified = unverified + excluded.unverified,
 prompt = prompt + excluded.prompt, cached = cached + excluded.cached, output = output + excluded.output
+"""
+_ADD_STANDBY_CHARGE = """
+INSERT INTO standby_charges VALUES (?, ?, ?, ?, ?) ON CONFLICT (day, model, peer, is_sale) DO UPDATE SET
+micro = micro + excluded.micro
 """
 _CLOSE_SPENDING = """
 INSERT INTO spending SELECT day, ? - held_micro FROM unsettled WHERE hold_id = ?
@@ -343,6 +351,25 @@ class Books:
         """Return model, requests, micro-credits, the unverified part of them, and the Usage."""
         query = "SELECT * FROM tab_trades WHERE ledger = ? AND payer = ? AND payee = ? AND day = ?"
         return [row[4:] for row in self._read(query, (ledger, *series[:3]))]
+
+    def stage_standby(self, accounts: Mapping[tuple[str, bool], float]) -> None:
+        """Store accounts of the standby charge with the next write, so that a payment and its account change together."""
+        self._keep(tuple(("REPLACE INTO standby_accounts VALUES (?, ?, ?)", (*key, due)) for key, due in accounts.items()))
+
+    def stage_standby_charge(self, day: str, model: str, peer: str, micro: int, *, is_sale: bool) -> None:
+        """Likewise, store the part of a payment that exceeds the request's price."""
+        self._keep(((_ADD_STANDBY_CHARGE, (day, model, peer, is_sale, micro)),))
+
+    def flush(self) -> bool:
+        return self._write()
+
+    def standby_accounts(self) -> dict[tuple[str, bool], float]:
+        """Return the credits that are due, by peer and by whether that peer owes them."""
+        return {(peer, bool(is_sale)): due for peer, is_sale, due in self._read("SELECT * FROM standby_accounts")}
+
+    def standby_charges(self) -> list[tuple[str, str, str, bool, int]]:
+        """Return day, model, peer, whether this node sold, and micro-credits."""
+        return self._read("SELECT * FROM standby_charges")
 
     def record_free_trade(self, model: str, peer: str, usage: Usage, *, is_sale: bool) -> None:
         """Count a request at price 0, of which the ledger has no payment."""
