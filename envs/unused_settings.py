@@ -18,6 +18,7 @@ _TRADE = (
     *("market.payment", "market.*price*", "market.late_fee_per_mille", "market.escrow", "market.initial_credit"),
     *("market.*stake*", "market.collateral", "market.unbonding_period_s", "market.duel_rate", "market.wait_for_start"),
     *("market.*offer*", "market.quote_timeout_s", "env.reward.credit", "env.*.endowment.wealth", "market.markup_s"),
+    "market.standby",
 )
 
 
@@ -54,7 +55,7 @@ def _of_market(market: MarketConfig) -> Iterator[Unused]:
     if market.payment in {"flat", "per_token", "cost_plus"}:
         yield _MARKUPS, f"on payments under market.payment={market.payment}; use market.payment=asks"
     if not market.payment:
-        yield ("market.miss_price", *_MARKUPS), "with fixed prices; use market=open"
+        yield ("market.miss_price", "market.standby", *_MARKUPS), "with fixed prices; use market=open"
     if not market.duel_rate:
         yield _DUELS + _VOTES, "without duels; set market.duel_rate above 0"
     if not market.elastic:

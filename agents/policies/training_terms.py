@@ -18,8 +18,8 @@ MAX_NAMED = 4
 """Terms that a message names."""
 _GAME_BY_OBSERVATION = {2: DISPATCH, 3: ELASTIC, FLEET_VERSION: FLEET, OPEN_VERSION: OPEN}
 _FIRST_NAMED = ("payment", "elastic", "quote_peers")
-_FORMER_TERMS = {field.name: field.default for field in fields(MarketConfig) if field.default is not MISSING}
-"""The values of terms that did not exist when an older card was written."""
+_FORMER_TERMS = {one.name: one.default for one in fields(MarketConfig) if one.default is not MISSING and one.name != "standby"}
+"""The values of terms that did not exist when an older card was written. Such a card fits a market with or without `standby`."""
 
 
 class RewardWeights(NamedTuple):

@@ -47,3 +47,4 @@ miss_price: 2                 # credits that a miss costs a buyer; caps a policy
 wait_for_start: 0             # 1 = a request that has waited for its engine's start is not given up
 price_levels: null            # rising markups of the price head; null = 0.6, 1.1, 2, 3.6, 6.5
 markup_s: 70                  # s, time constant with which a markup follows its level; 0 = at once
+standby: 0                    # 1 = under a target, owners of released engines share the hosts' rent, and a policy's markup ends at 2

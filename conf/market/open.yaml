@@ -13,6 +13,7 @@ initial_credit: 50_000   # credits: enough to buy a day's work
 initial_stake: 20        # credits
 collateral: 1            # credits staked for each place committed to others
 stake_rate: 50           # credits per s
+standby: 1               # 1 = yes
 duel_rate: 0             # share of delegated requests
 
 quote_peers: 4           # peers

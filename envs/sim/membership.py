@@ -1,6 +1,7 @@
 """Providers that join, crash and leave: gossip rounds, and recovery of requests that a crash lost."""
 
 from wwwserve.envs.demand.workload import next_arrival_s
+from wwwserve.envs.sim import standby
 from wwwserve.envs.sim.central import schedule
 from wwwserve.envs.sim.fleets import spec_of
 from wwwserve.envs.sim.requests import as_asked, fail_request
@@ -35,6 +36,7 @@ def gossip_round(w, g, now):
         else:
             membership.suspect(w.row[protocol.peer_row(w, g, partner)], now)
     protocol.end_gossip(w, g, now)
+    standby.accrue(w, g)
     w.driver[g].gossip_next_s = now + w.terms[0].gossip_s
     reclaim_lost(w, g, now)
 
@@ -85,7 +87,7 @@ def _reclaim(w, g, r, now):
     """Refund the escrow of lost request r to provider g; a user's request is routed again, or fails if g is offline."""
     request = w.request[r]
     ledger.refund(w.account, g, request.held_micro, w.terms[0].escrow)
-    request.held_micro = 0
+    request.held_micro = request.standby_micro = 0
     w.node[g].delegated_out -= 1
     as_asked(request)
     if request.kind != USER or request.answered == 1:

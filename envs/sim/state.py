@@ -214,6 +214,7 @@ class Driver:
     arrival_next_s: float
     gossip_next_s: float
     churn_next_s: float
+    unaccrued_s: float  # since it last updated its accounts of the standby charge
     kind: int  # index into the kinds of demand
     due_head: Annotated[list[int], TIERS]  # own unanswered requests with a future deadline, by tier, sorted by it
     due_tail: Annotated[list[int], TIERS]
@@ -284,6 +285,7 @@ class SimRequest(Request):
     buyer: Int8  # 1: of a paying user
     workload: Int32  # index into the kinds of demand
     bill_micro: int  # for an answer in time, under a payment rule
+    standby_micro: int  # paid with it, and part of `held_micro`
 
 
 REQUEST_SIM = dtype_of(SimRequest)

@@ -1,7 +1,7 @@
 """Delivers messages between providers, collects finished requests from engines, and settles payments."""
 
 from wwwserve.envs.demand.sessions import remember_host
-from wwwserve.envs.sim import buyers, front_door, limits
+from wwwserve.envs.sim import buyers, front_door, limits, standby
 from wwwserve.envs.sim.membership import mark_lost
 from wwwserve.envs.sim.requests import complete_request, fail_request, record_sale
 from wwwserve.envs.sim.state import SimRequest, SimTables
@@ -120,7 +120,7 @@ def _deliver_refusal(w, g, r, peer, now, silent):
 
 @jit
 def _agree_on_price(world: SimTables, host: int, request: SimRequest, now: float) -> int:
-    """Return what the origin has to escrow. Under a payment rule, that covers the longest answer; also note the bill."""
+    """Return what the origin has to escrow. Under a payment rule, that covers the longest answer; also note what is due."""
     terms = world.terms[0]
     if terms.payment_rule == 0:
         return int(provider.price(terms, request.prompt_tokens, request.forecast_tokens, request.tier))
@@ -130,7 +130,9 @@ def _agree_on_price(world: SimTables, host: int, request: SimRequest, now: float
     rates = quotes.rates_for(world, host, request, request.agreed, request.surplus)
     cached = quotes.cached_at(world, host, request)
     request.bill_micro = payment.bill_micro(terms, rates, request.prompt_tokens, cached, request.output_tokens)
-    return payment.bill_micro(terms, rates, request.prompt_tokens, 0, request.max_tokens)
+    longest_micro = payment.bill_micro(terms, rates, request.prompt_tokens, 0, request.max_tokens)
+    request.standby_micro = standby.charge_micro(world, host, request, world.account[request.origin].credit_micro - longest_micro)
+    return longest_micro + request.standby_micro
 
 
 @jit
@@ -196,7 +198,10 @@ def _deliver_result(w: SimTables, g: int, r: int, executor: int, now: float) -> 
     n = w.node[g].network
     if request.kind == USER and request.log_row != NONE:
         w.log[request.log_row].seller = executor - w.node[g].first
-    if now <= request.deadline_s or request.kind == JUDGE:
+    is_paid = now <= request.deadline_s or request.kind == JUDGE
+    if request.kind == USER and request.standby_micro > 0:
+        standby.settle(w, request, executor, is_paid)
+    if is_paid:
         _pay(w, request, executor)
     else:
         ledger.refund_late(w.account, g, executor, request.held_micro, terms.late_fee_per_mille, terms.escrow)

@@ -24,6 +24,7 @@ NEWER_TERMS = {
     "wait_for_start": 0,
     "price_levels": None,
     "markup_s": 70.0,
+    "standby": 0,
 }
 """Terms that nodes of earlier releases would refuse as unknown; a roster leaves them out while they have these defaults."""
 NodeId = Annotated[str, Field(pattern="^[0-9a-f]{40}$")]

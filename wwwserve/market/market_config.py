@@ -105,6 +105,7 @@ class MarketConfig:
     wait_for_start: Switch = 0  # a request that has waited for its engine's start is answered late instead of dropped
     price_levels: list[float] | None = None  # rising markups of the price head; null = PRICE_LEVELS
     markup_s: Seconds = MARKUP_S  # time constant with which a markup follows its level; 0 = at once
+    standby: Switch = 0  # under a target, owners of released engines share the hosts' rent, and a policy's markup ends at 2
 
     @property
     def markups(self) -> tuple[float, ...]:
@@ -144,7 +145,7 @@ class MarketConfig:
 
     def without_payment(self) -> "MarketConfig":
         """The terms among one owner's engines, which set no prices."""
-        return replace(self, payment=None, observation_version=3, wait_for_start=0) if self.payment else self
+        return replace(self, payment=None, observation_version=3, wait_for_start=0, standby=0) if self.payment else self
 
 
 _MONEY = {field.name for field in fields(MarketConfig) if field.type == Credits}

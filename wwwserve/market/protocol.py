@@ -30,6 +30,7 @@ from wwwserve.market import (
     provider,
     quotes,
     selection,
+    standby,
 )
 from wwwserve.market.action import (
     COMMIT,
@@ -477,6 +478,8 @@ def apply_action(w: quotes.Tables, g: int, accept: int, forward: int, commit: in
     if terms.payment_rule:
         level = middle_price(terms.price_count) if price == NONE else price
         pricing.move_markup(node, level, now, terms.level_markup, terms.markup_s)
+        if standby.applies(terms, node):
+            node.markup = min(node.markup, standby.MAX_MARKUP)
         accept = pricing.effective_accept(node, accept)
         if node.withdrawn == 1:
             forward = max(forward, 1)  # otherwise its next request would start the engine again

@@ -36,7 +36,15 @@ NOT_LEARNED_FROM = (
 """Settings that say how long a run learns, and how it is reported."""
 BEFORE = {
     "agents": {"copies": 1, "whiten": False, "heads": None, "league": None, "node_limits": "never"},
-    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
+    "market": {
+        "most_losses": 0,
+        "engine_model": 1,
+        "quote_peers": 0,
+        "latency_cost": 0,
+        "elastic": 0,
+        "observation_version": 2,
+        "standby": 0,
+    },
 }
 """Settings that earlier versions did not have, and the values that do what those did."""
 GROUPS = ("env", "market", "agents")
