@@ -28,11 +28,13 @@ def accrue(world: SimTables, index: int) -> None:
 def charge_micro(world: SimTables, host: int, request: SimRequest, spare_micro: int) -> int:
     """Book a purchase whose bill is known, and return what is added to that; the buyer's credit allows `spare_micro`."""
     guest = request.origin
-    if request.kind != USER or spare_micro < 0 or not standby.applies(world.terms[0], world.node[guest]):
+    if not standby.applies(world.terms[0], world.node[guest]) or request.kind != USER or spare_micro < 0:
+        return 0
+    if not standby.takes_part(world.node[guest], world.row[peer_row(world, guest, host)]):
         return 0
     at_host = world.reputation[peer_row(world, host, guest)]
     at_guest, total = world.reputation[peer_row(world, guest, host)], world.reputation[peer_row(world, guest, guest)]
-    least_micro = int(MICRO * standby.agreed(at_host.receivable, at_guest, total))
+    least_micro = int(MICRO * standby.agreed(at_host.receivable, at_guest.payable, total.payable))
     added_micro = min(max(least_micro - request.bill_micro, 0), spare_micro)
     paid = (request.bill_micro + added_micro) / MICRO
     at_host.receivable -= paid

@@ -58,20 +58,21 @@ def applies(terms: Terms, node: Provider) -> bool:
 
 
 @hot
-def _takes_part(node: Provider, row: Member) -> bool:
+def takes_part(node: Provider, row: Member) -> bool:
+    """Whether a member serves the provider's model, and has a target. Bills of other sellers count towards nothing."""
     return is_rival(node, row) and row.standing != UNRANKED and row.rent > 0.0
 
 
 @hot
 def _is_host(node: Provider, row: Member) -> bool:
-    return _takes_part(node, row) and sells(node, row)
+    return takes_part(node, row) and sells(node, row)
 
 
 @jit
 def _cheapest_rent(node: Provider, rows: Sequence[Member], scratch: Sequence[Candidate], members: range) -> float:
     end = node.first
     for index in members:
-        if _takes_part(node, rows[index]):
+        if takes_part(node, rows[index]):
             scratch[end].rent = rows[index].rent
             scratch[end].tps = max(mixed_goodput(node, rows[index]), 1e-9)
             end += 1
@@ -102,7 +103,7 @@ def _survey(
 @hot
 def _share_of_rents(node: Provider, pool: Pool, guest: Member, use_tps: float) -> float:
     """The share of each host's rent that a member owes."""
-    if guest.withdrawn == 0 or not _takes_part(node, guest) or pool.shared_rent == 0.0 or use_tps == 0.0:
+    if guest.withdrawn == 0 or not takes_part(node, guest) or pool.shared_rent == 0.0 or use_tps == 0.0:
         return 0.0
     return min(pool.shared_rent * use_tps / pool.use_tps, _OWN_RENT_SHARE * guest.rent) / pool.hosts_rent
 
@@ -143,6 +144,6 @@ def accrue(
 
 
 @hot
-def agreed(claimed: float, host: Account, total: Account) -> float:
-    """The least (credits) that a purchase costs, from the host's figure and the guest's accounts of that host and of all."""
-    return max(min(claimed, TOLERANCE * min(host.payable, total.payable)), 0.0)
+def agreed(claimed: float, payable: float, total_payable: float) -> float:
+    """The least (credits) that a purchase costs, from the host's figure, and the guest's for that host and for all."""
+    return max(min(claimed, TOLERANCE * min(payable, total_payable)), 0.0)
