@@ -30,7 +30,10 @@ _NO_LEDGER = "peers cannot be paid while the ledger does not answer"
 _ADVICE = {
     MAX_OWED: "a peer has reached its trade.max_owed, and sells again once it is paid: see `live_bridge ledger settle`",
     OTHER_TERMS: "a peer has another `market` than this node, or one of them has not restarted since an amendment",
-    LEDGER_AWAY: "a peer takes no further voucher (see its trade.max_uncleared), and the ledger confirms no escrow",
+    LEDGER_AWAY: (
+        "a peer takes no voucher for the longest answer (see its trade.max_uncleared, or set or lower max_tokens), "
+        "and the ledger confirms no escrow"
+    ),
 }
 
 

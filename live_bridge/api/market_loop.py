@@ -26,7 +26,9 @@ from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, Reques
 from wwwserve.market import membership, payment
 
 BUDGET_WAIT_S = 30.0
-"""Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
+"""Wall-clock seconds that a request waits for open escrows to free the owner's budget."""
+BUDGET_WAIT_SHARE = 0.25
+"""Of the time until its deadline: the most that a request with one waits for that."""
 MAX_IDLE_SELLERS, IDLE_WAIT_S = 3, 1.0
 """Before it rejects a request, a node asks so many of the sellers whose gossip shows a shorter wait (market s) than that."""
 
@@ -171,11 +173,13 @@ class MarketLoop(ScheduledLoop):
     def _untried(self, *, may_wait: bool) -> Untried:
         job = self.job
         avoided = self._search.avoided if job.only_at and not self._search.is_last_resort else ()
+        own_engine = bool(job.only_at and (job.own_context or job.is_stranded or job.is_overflow)) and not self.was_refused
+        may_wait = may_wait and not (job.has_deadline and own_engine)
         return Untried(
             sellers=not (job.only_at or self._has_asked_sellers) and bool(self._sellers()),
             avoided_sellers=any(peer in job.only_at and peer not in job.replies for peer in avoided),
-            freed_budget=may_wait and not job.has_deadline and bool(self._delegation_client.blocked_by_escrows(job)),
-            own_engine=bool(job.only_at and (job.own_context or job.is_stranded or job.is_overflow)) and not self.was_refused,
+            freed_budget=may_wait and bool(self._delegation_client.blocked_by_escrows(job)),
+            own_engine=own_engine,
         )
 
     def _sellers(self) -> list[str]:
@@ -244,9 +248,13 @@ class MarketLoop(ScheduledLoop):
 
     async def _wait_for_budget(self, assignment: Assignment) -> Assignment:
         """Ask the peers again when the budget has room. Waiting requests take turns, so that they do not all ask at once."""
-        job = self.job
+        job, clock = self.job, self.runner.clock
+        wait_s = BUDGET_WAIT_S
+        if job.has_deadline:
+            left_s = job.arrived_s + self.runner.config.slo_s[job.facts.tier] - clock.now()
+            wait_s = min(wait_s, clock.to_wall_seconds(BUDGET_WAIT_SHARE * left_s))
         with suppress(TimeoutError):
-            async with asyncio.timeout(BUDGET_WAIT_S) as limit, self._market.budget_queue:
+            async with asyncio.timeout(wait_s) as limit, self._market.budget_queue:
                 until_s = limit.when()
                 while isinstance(assignment, Failed) and (ask := self._delegation_client.blocked_by_escrows(job)):
                     limit.reschedule(until_s)

@@ -184,7 +184,8 @@ class DelegationClient:
                 job.replies[peer] = purchase.rejection if purchase and purchase.rejection else "declined"
                 if purchase and purchase.lacks_ledger:
                     job.replies[peer] = LEDGER_AWAY
-                is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and job.replies[peer] == LEDGER_AWAY and was_away)
+                cannot_pay = (job.replies[peer] == LEDGER_AWAY and was_away) or (purchase and self._exceeds_credit(purchase))
+                is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and cannot_pay)
                 answer = "refused" if is_final else "declined"
                 self._spawn(self._withdraw(job_id, peer))
         is_engine_back = job.is_stranded and not self._runner.view.is_down(job.engines)
@@ -198,9 +199,12 @@ class DelegationClient:
         if is_held:
             self._payments.record_success(request)
         else:
-            balance = self._runner.view.balance()  # running purchases return most of their escrow
-            lacks_credit = purchase.rejection == NO_CREDIT and purchase.ask.max_micro > balance.free_micro + balance.escrow_micro
-            self._payments.record_failure(request, lacks_credit=lacks_credit)
+            self._payments.record_failure(request, lacks_credit=self._exceeds_credit(purchase))
+
+    def _exceeds_credit(self, purchase: Purchase) -> bool:
+        """Return whether waiting would not help. Running purchases return most of their escrow."""
+        balance = self._runner.view.balance()
+        return purchase.rejection == NO_CREDIT and purchase.ask.max_micro > balance.free_micro + balance.escrow_micro
 
     async def _withdraw(self, job_id: str, peer: str) -> None:
         """Tell a peer that accepted work will not arrive, so that it frees the reservation."""
@@ -274,7 +278,7 @@ class DelegationClient:
             job.replies[peer] = OTHER_TERMS
         elif self._runner.jobs.get(job.id) is job:
             model = (job.facts.model or next(iter(self._directory.models_of(peer)), ""))[:LONGEST_MODEL]
-            purchase = self._order(job).quote(peer, model, ask, has_deadline=job.has_deadline)
+            purchase = self._order(job).quote(peer, model, ask)
             if not purchase.rejection:
                 return purchase
             job.replies[peer] = purchase.rejection
@@ -354,12 +358,7 @@ class DelegationClient:
             message["is_overflow" if job.is_overflow else "needs_peer"] = True
         order = self._order(job)
         if self._runner.terms.payment_rule:
-            balance = self._runner.view.balance()
-            may_shorten = bool(job.only_at) and job.path in PATHS  # otherwise the own engine gives the whole answer
-            coverage = order.coverage(
-                balance.free_micro + balance.escrow_micro, may_shorten=may_shorten, has_deadline=job.has_deadline
-            )
-            message |= coverage.to_json()
+            message |= order.coverage().to_json()
         if job.restricted:
             message["fields"] = sorted(job.restricted)[:MAX_NAMES]
         if self._runner.terms.quote_peers:

@@ -4,8 +4,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
-from live_bridge.trade.asks import Ask, Usage
+from live_bridge.trade.asks import MAX_NUMBER, Ask, Usage
 from live_bridge.trade.bounds import Bounds, Count
+from wwwserve.market.market_config import MICRO, MarketConfig
 
 
 class Outcome(Enum):
@@ -59,6 +60,14 @@ def bill(
 def misses_deadline(until_us: int, covered_tokens: int, tokens: int, now_us: int) -> bool:
     """Apply the ledger's rule to an answer that ends now: a signed deadline holds only up to the tokens that it covers."""
     return tokens <= covered_tokens and now_us > until_us
+
+
+def max_fee_base_micro(terms: MarketConfig) -> int:
+    """Return the most of an ask's maximum that counts for a late fee: a whole context costs far more than a miss.
+
+    The ledger can take the fee only of a whole escrow, so a buyer claims none on a larger one.
+    """
+    return round(terms.miss_price * MICRO if terms.payment else MAX_NUMBER)
 
 
 def _outcome(result: str, progress: Progress, *, has_unseen_work: bool) -> Outcome:

@@ -68,7 +68,6 @@ class Bounds(NamedTuple):
     max_tokens: int  # of the offer
     is_unlimited: bool  # the request sets no limit, so its answer may exceed `max_tokens`
     is_streamed: bool
-    dense_bytes: int = 0
     template_tokens: int = 0  # the part of the prompt's limit that is for text which the engine adds
     has_unseen_prompt: bool = False  # the engine reads more than the request's text: files, or a query many times
     has_unseen_output: bool = False  # it generates text that the answer leaves out, such as reasoning
@@ -92,7 +91,6 @@ def bounds_of(path: str, body: bytes, facts: RequestInfo, fields: frozenset[str]
     if not is_metered:
         return Bounds(Count(facts.prompt, MOST_TOKENS), facts.most, is_unlimited, facts.stream)
     request = read_object(body)
-    dense_bytes = count_dense_bytes(body)
     template_tokens = _template_tokens(path, request)
     images = _images(request) if MAY_HAVE_MEDIA.search(body) or b'"media_type"' in body else []
     unseen = [*images, *_repeated_query(request)]
@@ -100,7 +98,7 @@ def bounds_of(path: str, body: bytes, facts: RequestInfo, fields: frozenset[str]
         unseen.append(Count(0, UNSEEN_TOKENS))
     text = max(facts.prompt - MEDIA_TOKENS * len(images), 1)
     escapes = body.count(b"\\u")  # the estimate gives each two bytes, and it may stand for three
-    limit = max_prompt_tokens(text, dense_bytes) + escapes + template_tokens + sum(part.limit for part in unseen)
+    limit = max_prompt_tokens(text, count_dense_bytes(body)) + escapes + template_tokens + sum(part.limit for part in unseen)
     prompt = Count(min(text + sum(part.tokens for part in unseen), MOST_TOKENS), min(limit, MOST_TOKENS))
     match request.get("prompt"):
         case [int(), *_] as ids if path == "/v1/completions" and not unseen and not request.get("suffix"):
@@ -115,7 +113,6 @@ def bounds_of(path: str, body: bytes, facts: RequestInfo, fields: frozenset[str]
         max_tokens=facts.most,
         is_unlimited=is_unlimited,
         is_streamed=facts.stream,
-        dense_bytes=dense_bytes,
         template_tokens=template_tokens,
         has_unseen_prompt=bool(unseen),
         has_unseen_output=has_unseen_output,

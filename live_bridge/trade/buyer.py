@@ -13,8 +13,8 @@ from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, NO_CRED
 from live_bridge.execution.request import RequestInfo
 from live_bridge.ledger.transactions import Settle
 from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow, Wallet
-from live_bridge.trade.asks import MILLION, Ask, is_uncapped, max_uncapped_rates, owners_rates
-from live_bridge.trade.billing import misses_deadline
+from live_bridge.trade.asks import MILLION, Ask, Usage, can_exceed, default_limit, owners_rates
+from live_bridge.trade.billing import max_fee_base_micro, misses_deadline
 from live_bridge.trade.books import Books, OpenEscrow
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.counts import Overcounts
@@ -24,8 +24,6 @@ from wwwserve.market.payment import Rates
 
 _LOG = logging.getLogger(__name__)
 _MAX_WARNINGS = 1000
-_UNLIMITED_SHARE = 0.25
-"""Of the budget or credit that is left: what one request without `max_tokens` may hold, so that others can run beside it."""
 
 
 class Buyer:
@@ -77,13 +75,12 @@ class Buyer:
             ask = replace(ask, max_micro=max(ask.max_micro, round(self._terms.miss_price * MICRO)))
         return ask.expected_price(request.prompt, request.forecast)
 
-    def rejection_reason(self, model: str, ask: Ask, *, has_deadline: bool = True) -> str:
-        """Return the limit that forbids an ask; empty if none does."""
-        rates, limit = ask.rates, self.max_rates(model)
-        if limit and (rates.fixed or max(rates.uncached, rates.cached) > limit.uncached or rates.output > limit.output):
-            return ABOVE_MAX_PRICE
-        is_capped = self._terms.payment and not limit and not is_uncapped(rates, self._terms.miss_price, has_deadline=has_deadline)
-        if is_capped and ask.max_micro > round(self._terms.miss_price * MICRO):
+    def rejection_reason(self, model: str, ask: Ask, longest: Usage) -> str:
+        """Return the limit that forbids an ask; empty if none does. `longest` has the most tokens that a bill can count."""
+        if limit := self.max_rates(model):
+            if can_exceed(ask, limit._replace(cached=limit.uncached), longest):
+                return ABOVE_MAX_PRICE
+        elif self._terms.payment and can_exceed(ask, default_limit(self._terms.miss_price), longest):
             return ABOVE_MISS_PRICE
         return "" if self.can_afford(ask.max_micro) else OVER_BUDGET
 
@@ -110,36 +107,24 @@ class Buyer:
             self.budget_freed.clear()
             await self.budget_freed.wait()
 
-    def escrow_limit_micro(self, model: str, credit_micro: int, *, has_deadline: bool) -> int:
-        """Return the most to hold for a request without `max_tokens`."""
-        limit = _UNLIMITED_SHARE * min(self._budget_left_micro(), credit_micro)
-        if has_deadline and not self.max_rates(model):
-            limit = min(limit, self._terms.miss_price * MICRO)
-        return max(int(limit), 1)
-
     def explain(self, reason: str, model: str, ask: Ask) -> str:
         """Name an ask, the limit that it exceeds and the way out, for a client."""
         budget, limit = self.limits.budget_per_day, self.max_rates(model)
         asked = f"the best ask is {_describe(ask.rates)}, up to {ask.max_micro / MICRO:g} credits for the longest answer"
         if reason == NO_CREDIT:
-            return f"{asked}: more than this node's credit; {'set a lower max_tokens, or ' if ask.is_metered else ''}add credit"
+            return f"{asked}: more than this node's credit; {'set or lower max_tokens, or ' if ask.is_metered else ''}add credit"
         if reason == OVER_BUDGET and budget is not None:
             left = f"the {self._budget_left_micro() / MICRO:g} credits left of trade.budget_per_day = {budget:g}"
             if self.fits_budget_later(ask):
                 return f"{asked}, while running requests hold {self.books.held_today_micro() / MICRO:g} of {left}"
             tomorrow = ", or wait until 00:00 UTC" if ask.max_micro <= budget * MICRO else ""
             can_shorten = ask.is_metered and self._budget_left_micro() > ask.rates.fixed * MICRO
-            return f"{asked}: more than {left}; raise the budget{', or set a lower max_tokens' if can_shorten else ''}{tomorrow}"
+            return f"{asked}: more than {left}; raise the budget{', set or lower max_tokens' if can_shorten else ''}{tomorrow}"
         if limit:
             return f"{asked}: more than trade.max_price, {_describe(limit)}; raise it, unless a seller lowers its ask"
-        miss_price = self._terms.miss_price
-        if is_uncapped(ask.rates, miss_price, has_deadline=False):
-            scope = "a request with a deadline"
-        else:
-            scope = f"any request at more than {_describe(max_uncapped_rates(miss_price))}"
         return (
-            f"{asked}: more than the market's miss_price of {miss_price:g} credits, the limit for {scope}; "
-            "shorten the prompt, set a lower max_tokens, or set trade.max_price, which replaces that limit"
+            f"{asked}: more than the default limit, {_describe(default_limit(self._terms.miss_price))}; "
+            "set trade.max_price, which replaces that limit, or shorten the prompt and set or lower max_tokens"
         )
 
     def warn_once(self, text: str) -> None:
@@ -188,6 +173,8 @@ class Buyer:
     ) -> None:
         """Settle an escrow, also an expired or lost one. The ledger gets only a missed deadline: it may be away until after it."""
         missed = deadline if self.is_late(deadline, tokens) else None
+        if missed and held.amount_micro > max_fee_base_micro(self._terms):  # without the receipt, the ledger takes no fee
+            amount_micro, delivery = 0, None
         owed_micro, is_late = await self.settler.settle(held.payee, Settle(held.hold_id, amount_micro, tokens, delivery, missed))
         if is_late and delivery:
             self.books.turnover.late_fees += held.amount_micro * self._terms.late_fee_per_mille / 1000 / MICRO

@@ -176,22 +176,18 @@ class Order:
         self._spawn = spawn
         self._earlier_micro = earlier_micro
 
-    def coverage(self, credit_micro: int, *, may_shorten: bool, has_deadline: bool) -> Coverage:
-        """Say what an ask must cover. With `may_shorten`, an answer without `max_tokens` ends where the owner's limits do."""
-        buyer, bounds, model = self._buyer, self._bounds, self.facts.model
-        max_micro = 0
-        if may_shorten and bounds.is_unlimited:
-            max_micro = buyer.escrow_limit_micro(model, credit_micro, has_deadline=has_deadline)
-        choices = min(self.facts.choices, MOST_TOKENS)
-        return Coverage(bool(buyer.max_rates(model)), bounds.dense_bytes, bounds.prompt.limit, choices, max_micro)
+    def coverage(self) -> Coverage:
+        is_per_token = bool(self._buyer.max_rates(self.facts.model))
+        return Coverage(is_per_token, self._bounds.prompt.limit, min(self.facts.choices, MOST_TOKENS))
 
-    def quote(self, seller: str, model: str, ask: Ask, *, has_deadline: bool) -> Purchase:
+    def quote(self, seller: str, model: str, ask: Ask) -> Purchase:
         """Begin a purchase, and check its ask against the owner's limits. It replaces an earlier one from the same seller."""
         if earlier := self.purchases.get(seller):
             earlier.settle()
             self._earlier_micro += earlier.cost_micro()
         purchase = self.purchases[seller] = Purchase(self._buyer, self._spawn, seller, model, ask, self._bounds)
-        purchase.rejection = self._buyer.rejection_reason(self.facts.model, ask, has_deadline=has_deadline)
+        longest = Usage(self._bounds.prompt.limit, 0, MOST_TOKENS if self._bounds.is_unlimited else self._bounds.max_tokens)
+        purchase.rejection = self._buyer.rejection_reason(self.facts.model, ask, longest)
         return purchase
 
     def quoted(self, seller: str) -> Purchase | None:

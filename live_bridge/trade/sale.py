@@ -10,7 +10,7 @@ from weakref import WeakSet
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.wallet import verify_escrow
-from live_bridge.trade.asks import Ask, Coverage, Offer
+from live_bridge.trade.asks import Ask, Offer
 from live_bridge.trade.billing import Outcome, Progress, bill, misses_deadline
 from live_bridge.trade.books import Books, Trade
 from live_bridge.trade.bounds import Bounds
@@ -38,7 +38,9 @@ class SaleState(Enum):
 class Sale:
     """One execution for one buyer, or a judge's vote."""
 
-    def __init__(self, ledger: Ledger, books: Books | None, buyer: str, offer: Offer, purpose: str, ask: Ask) -> None:
+    def __init__(
+        self, ledger: Ledger, books: Books | None, buyer: str, offer: Offer, purpose: str, ask: Ask, max_fee_base_micro: int
+    ) -> None:
         """A pool keeps no books. `purpose` is that of the escrow: work or judge."""
         self.state = SaleState.RESERVED
         self.buyer = buyer
@@ -52,6 +54,7 @@ class Sale:
         self.starts_engine = False
         self._ledger = ledger
         self._books = books
+        self._max_fee_base_micro = max_fee_base_micro
         self._model = ""
         self._bounds: Bounds | None = None  # once it runs
         self._billed_micro = 0
@@ -85,6 +88,11 @@ class Sale:
         """Whether the ledger must learn when the answer is complete."""
         return isinstance(self.claim, EscrowClaim)
 
+    def _late_fee_micro(self) -> int:
+        if isinstance(self.claim, EscrowClaim) and self.ask.max_micro > self._max_fee_base_micro:
+            return 0
+        return min(self.ask.max_micro, self._max_fee_base_micro) * self._ledger.genesis.late_fee_per_mille // 1000
+
     def settle(self, result: str = FAILED_BEFORE_OUTPUT, progress: Progress | None = None) -> int:
         """Record and return what the buyer owes, in micro-credits. Only the first call counts."""
         was_running = self.state is SaleState.RUNNING
@@ -98,7 +106,7 @@ class Sale:
         if not misses_deadline(self.until_us, self.offer.forecast_tokens, progress.output, self._now_us()):
             self._billed_micro = due.amount_micro
         elif due.outcome is Outcome.COMPLETE:
-            fee_micro = self.ask.max_micro * self._ledger.genesis.late_fee_per_mille // 1000
+            fee_micro = self._late_fee_micro()
             self._books.turnover.late_fees -= fee_micro / MICRO
         if self.claim:
             self.claim.bill(Trade(self._model, due.reported, self._billed_micro), fee_micro)
@@ -147,17 +155,6 @@ class Sales:
     def reserve(self, sale: Sale, wait_s: float) -> None:
         self._sales.add(sale)
         self._reserved[sale.offer.id] = sale, asyncio.get_running_loop().call_later(wait_s, self.cancel, sale.offer.id)
-
-    def fit_coverage(self, buyer: str, coverage: Coverage, pays_by: object) -> Coverage:
-        """If a buyer cannot get an escrow, end an answer without `max_tokens` well within that buyer's limit."""
-        if (
-            self._cashier
-            and coverage.max_micro
-            and pays_by == ["voucher"]
-            and (share_micro := self._cashier.room_micro(buyer) // 4)
-        ):
-            return coverage._replace(max_micro=min(coverage.max_micro, share_micro))
-        return coverage
 
     def payment_terms(self, sale: Sale, pays_by: object) -> dict[str, object]:
         """Return the part of an acceptance that offers a tab, with its latest voucher; empty if the buyer needs an escrow."""

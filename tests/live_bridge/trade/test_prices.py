@@ -37,24 +37,26 @@ from wwwserve.market.payment import Job, Rates, Tokens
 OPEN = load_terms("open")
 OFFER = Offer("ann.1", PATIENT, 100, 50, 100.0, 200, 400, "m")
 RATES = Rates(0.01, 1e-5, 1e-6, 1e-4)
+UNLIMITED = OFFER._replace(fields=frozenset([NO_LIMIT]))
 ASK = Ask(RATES, 31_000)
+LONGEST = Usage(1000, 0, 200)
 FACTS = RequestInfo(100, 50, True, "m", 200, PATIENT, states_length=True)
 
 
-def seller_with(**limits):
+def seller_with(settings=None, terms=OPEN, **limits):
     clock = SimpleNamespace(now=lambda: 0.0, time_scale=1.0)
-    return Seller(TradeSettings(**limits), runner_of(scheduler(terms=OPEN), clock), person(1), memory_books()), clock
+    settings = replace(node_settings(None, settings or {}), trade=TradeSettings(**limits))
+    return Seller(settings, runner_of(scheduler(terms=terms), clock), person(1), memory_books()), clock
 
 
-def price_of(offer, rates=RATES):
-    """Return the policy's price at a markup of 2."""
-    job = Job(offer.tier, Tokens(offer.prompt_tokens, 0, offer.forecast_tokens), Tokens(*(rate / 2 for rate in rates[1:])))
+def price_of(offer, rates=RATES, markup=2.0):
+    job = Job(offer.tier, Tokens(offer.prompt_tokens, 0, offer.forecast_tokens), Tokens(*(rate / markup for rate in rates[1:])))
     return on.Price(offer.id, [*rates], 0, job=job)
 
 
-def ask_of(seller, offer=OFFER, rates=RATES, **coverage):
+def ask_of(seller, offer=OFFER, rates=RATES, markup=2.0, **coverage):
     coverage = Coverage(max_prompt=max(1000, offer.prompt_tokens))._replace(**coverage)
-    return seller.ask("ann", offer, coverage, {"m": 32_768}, price_of(offer, rates))
+    return seller.ask("ann", offer, coverage, {"m": 32_768}, price_of(offer, rates, markup))
 
 
 def buyer_with(**limits):
@@ -88,7 +90,7 @@ def test_an_ask_is_honoured_once_for_its_buyer_and_request_until_it_expires():
         assert seller.redeem("ann", OFFER, sent | change) is None
     for change in ({"id": "ann.2"}, {"model": "large"}, {"tier": URGENT}, {"prompt_tokens": 9999}, {"max_tokens": 9999}):
         assert seller.redeem("ann", OFFER._replace(**change), sent) is None
-    assert [seller.redeem("ann", OFFER, sent | {limit: 9}) for limit in ("max_prompt", "max_output")] == [None, None]
+    assert seller.redeem("ann", OFFER, sent | {"max_prompt": 9}) is None
     assert seller.redeem("ben", OFFER, sent) is None
     assert seller.redeem("ann", OFFER, sent) == ask
     assert seller.redeem("ann", OFFER, sent | {"signature": ask.signature.upper()}) is None
@@ -110,71 +112,40 @@ def test_the_owners_prices_replace_or_raise_those_of_the_policy():
     assert ask_of(seller_with(min_price=prices)[0]).rates == pytest.approx((0.01, 1e-5, 1e-6, 0.02))
 
 
-@pytest.mark.parametrize(
-    ("has_deadline", "prompt_rate", "output_rate", "price", "objection"),
-    [
-        (False, 3e-4, 1e-3, 3.06, ""),
-        (True, 3e-4, 1e-3, 2.0, ""),
-        (True, 6e-4, 1e-3, 6.06, ABOVE_MISS_PRICE),
-        (False, 6e-4, 0.01, 6.26, ""),
-        (False, 6e-4, 0.02, 7.01, ABOVE_MISS_PRICE),
-    ],
-    ids=["no cap", "the cap covers the cost", "it does not", "the highest rate covers the cost", "neither does"],
-)
-def test_a_seller_keeps_to_a_buyers_default_limits_only_if_they_cover_its_cost(
-    has_deadline, prompt_rate, output_rate, price, objection
-):
-    offer = OFFER._replace(prompt_tokens=10_000, has_deadline=has_deadline)
-    ask = ask_of(seller_with()[0], offer, Rates(0.01, prompt_rate, 0.0, output_rate))
-    assert ask.expected_price(10_000, 50) == price
-    assert buyer_with().rejection_reason("m", ask, has_deadline=has_deadline) == objection
-
-
-@pytest.mark.parametrize(
-    ("changes", "output_rate", "is_capped"),
-    [
-        ({"max_tokens": 30_000}, 1e-3, True),
-        ({"max_tokens": 30_000, "forecast_tokens": 6000}, 1e-3, False),
-        ({"max_tokens": 300}, 0.01, True),
-        ({"max_tokens": 1500}, 0.01, False),
-        ({"fields": frozenset([NO_LIMIT])}, 1e-3, True),
-        ({"fields": frozenset([NO_LIMIT])}, 0.01, False),
-    ],
-)
-def test_the_cap_must_cover_the_forecast_and_a_long_answer_but_no_generous_limit(changes, output_rate, is_capped):
-    ask = ask_of(seller_with()[0], OFFER._replace(**changes), RATES._replace(output=output_rate))
-    assert (ask.max_micro == 2_000_000) == is_capped
-
-
-@pytest.mark.parametrize(("forecast", "rate"), [(50, 1e-4), (5000, 1e-3)])
-def test_a_markup_below_one_applies_only_to_requests_whose_cost_the_cap_covers(forecast, rate):
-    offer = OFFER._replace(forecast_tokens=forecast, max_tokens=5000, has_deadline=False)
-    price = replace(price_of(offer), job=price_of(offer, RATES._replace(output=2e-3)).job)
-    assert seller_with()[0].ask("ann", offer, Coverage(), {"m": 0}, price).rates.output == rate
-
-
-def test_the_cap_must_cover_the_tokens_of_dense_text():
-    offer, rates = OFFER._replace(prompt_tokens=10_000), RATES._replace(uncached=3e-4)
-    assert ask_of(seller_with()[0], offer, rates, dense_bytes=40_000).max_micro > 2_000_000
-
-
-def test_a_capped_answer_without_max_tokens_ends_where_its_cost_is_no_longer_covered():
-    offer, rates = OFFER._replace(fields=frozenset([NO_LIMIT])), Rates(0.0, 0.0, 0.0, 1e-3)
-    ask = ask_of(seller_with()[0], offer, rates, max_micro=2_000_000)
-    assert (ask.max_output, ask.max_micro) == (5000, 2_000_000)
-
-
-def test_a_buyer_with_its_own_price_limit_pays_for_every_token():
-    offer, rates = OFFER._replace(max_tokens=30_000), Rates(0.0, 0.0, 0.0, 1e-3)
-    ask = ask_of(seller_with()[0], offer, rates, is_per_token=True)
-    assert ask.expected_price(100, 30_000) == 30.0
-    assert not buyer_with(max_price=[TokenPrice(0, 1000)]).rejection_reason("m", ask)
-
-
 @pytest.mark.parametrize("has_deadline", [False, True])
-def test_no_buyer_pays_a_fixed_part_above_miss_price(has_deadline):
-    ask = Ask(RATES._replace(fixed=3.0), 3_000_000)
-    assert buyer_with().rejection_reason("m", ask, has_deadline=has_deadline) == ABOVE_MISS_PRICE
+@pytest.mark.parametrize("is_per_token", [False, True])
+@pytest.mark.parametrize(
+    ("offer", "choices", "tokens"), [(OFFER._replace(max_tokens=30_000), 1, 30_000), (UNLIMITED, 1, 32_768), (UNLIMITED, 3, 98_304)]
+)
+def test_the_longest_answer_is_billed_at_the_asks_rates(offer, choices, tokens, is_per_token, has_deadline):
+    offer, rates = offer._replace(has_deadline=has_deadline), Rates(0.0, 1e-4, 1e-5, 1e-3)
+    ask = ask_of(seller_with()[0], offer, rates, choices=choices, is_per_token=is_per_token)
+    assert ask.bill_micro(Usage(1000, 0, tokens)) == ask.max_micro == 100_000 + 1000 * tokens
+
+
+@pytest.mark.parametrize(
+    ("max_tokens", "markup", "rate", "objection"),
+    [(50, 2.0, 0.02, ""), (30_000, 5.0, 0.005, ""), (200, 2.0, 0.01, ""), (30_000, 2.0, 0.01, ABOVE_MISS_PRICE)],
+    ids=["a cheap request keeps its markup", "a markup yields", "a short answer above the rate", "a long one"],
+)
+def test_a_seller_lowers_its_markup_to_a_buyers_default_limit_but_not_its_cost(max_tokens, markup, rate, objection):
+    ask = ask_of(seller_with()[0], OFFER._replace(max_tokens=max_tokens), RATES._replace(output=0.02), markup)
+    assert ask.rates.output == rate
+    assert buyer_with().rejection_reason("m", ask, Usage(1000, 0, max_tokens)) == objection
+
+
+@pytest.mark.parametrize("is_per_token", [False, True])
+@pytest.mark.parametrize(
+    ("settings", "payment", "factor"), [({}, "asks", 2.0), ({"capacity.miss_cost": 0.005}, "asks", 1.0), ({}, "per_token", 1.0)]
+)
+def test_a_node_with_a_target_asks_at_least_its_cost_for_each_token(settings, payment, factor, is_per_token):
+    seller, _ = seller_with(settings, replace(OPEN, payment=payment))
+    ask = ask_of(seller, rates=RATES._replace(fixed=0.0), markup=0.5, is_per_token=is_per_token)
+    assert ask.rates[1:] == pytest.approx([factor * rate for rate in RATES[1:]])
+
+
+def test_an_owner_may_fix_a_price_below_its_cost():
+    assert ask_of(seller_with(price=[TokenPrice(1, 1)])[0]).rates.output == 1e-6
 
 
 def test_a_price_states_the_sellers_cost_and_the_event_log_leaves_that_out():
@@ -223,7 +194,12 @@ def test_an_ask_per_token_has_the_same_expected_price_and_no_fixed_part():
     ("limits", "model", "ask", "objection"),
     [
         ({}, "m", ASK, ""),
-        ({}, "m", Ask(RATES, 2_000_001), ABOVE_MISS_PRICE),
+        ({}, "m", Ask(Rates(2.0, 0.005, 0.005, 0.005), 8_000_000), ""),
+        ({}, "m", Ask(RATES._replace(fixed=2.1), 8_000_000), ABOVE_MISS_PRICE),
+        ({}, "m", Ask(RATES._replace(uncached=0.007), 8_000_000), ABOVE_MISS_PRICE),
+        ({}, "m", Ask(RATES._replace(cached=0.007), 8_000_000), ABOVE_MISS_PRICE),
+        ({}, "m", Ask(RATES._replace(output=0.015), 8_000_000), ABOVE_MISS_PRICE),
+        ({}, "m", Ask(RATES._replace(output=0.015), 2_000_000), ""),
         ({"max_price": [TokenPrice(10, 100)]}, "m", Ask(RATES._replace(fixed=0.0), 2_000_001), ""),
         ({"max_price": [TokenPrice(10, 100)]}, "m", ASK, ABOVE_MAX_PRICE),
         ({"max_price": [TokenPrice(10, 100)]}, "m", Ask(Rates(0.0, 0.0, 1.0, 0.0), 1), ABOVE_MAX_PRICE),
@@ -232,7 +208,7 @@ def test_an_ask_per_token_has_the_same_expected_price_and_no_fixed_part():
     ],
 )
 def test_a_buyer_refuses_what_exceeds_a_limit(limits, model, ask, objection):
-    assert Buyer(TradeSettings(**limits), OPEN, memory_books(), Mock()).rejection_reason(model, ask) == objection
+    assert Buyer(TradeSettings(**limits), OPEN, memory_books(), Mock()).rejection_reason(model, ask, LONGEST) == objection
 
 
 def test_an_escrow_uses_the_budget_of_the_day_on_which_it_began():
@@ -292,17 +268,18 @@ def test_absurd_values_give_finite_bounds(value):
     assert max(bounds.prompt.limit, bounds.textless_tokens, bounds.tokens_per_event) < 100_000
 
 
-def test_a_long_answer_without_a_deadline_earns_the_policys_rates():
-    offer = OFFER._replace(max_tokens=100_000, has_deadline=False)
-    ask = ask_of(seller_with()[0], offer)
-    assert ask.expected_price(100, 100_000) == 10.011
-
-
-@pytest.mark.parametrize("limits", [{}, {"max_price": [TokenPrice(1, 2)]}, {"budget_per_day": 1}])
-def test_a_refusal_names_the_ask(limits):
-    buyer, ask = Buyer(TradeSettings(**limits), OPEN, memory_books(), Mock()), Ask(Rates(0.0, 123e-6, 0.0, 456e-6), 7_890_000)
-    text = buyer.explain(buyer.rejection_reason("m", ask, has_deadline=not limits), "m", ask)
-    assert all(number in text for number in ("123", "456", "7.89")) and "00:00" not in text
+@pytest.mark.parametrize(
+    ("limits", "fixed", "way_out"),
+    [
+        ({}, 3.0, "trade.max_price"),
+        ({"max_price": [TokenPrice(1, 2)]}, 0.0, "raise it"),
+        ({"budget_per_day": 1}, 0.0, "max_tokens"),
+    ],
+)
+def test_a_refusal_names_the_ask_and_a_way_out(limits, fixed, way_out):
+    buyer, ask = buyer_with(**limits), Ask(Rates(fixed, 123e-6, 0.0, 456e-6), 7_890_000)
+    text = buyer.explain(buyer.rejection_reason("m", ask, LONGEST), "m", ask)
+    assert all(part in text for part in ("123", "456", "7.89", way_out)) and "00:00" not in text
 
 
 @pytest.mark.parametrize(

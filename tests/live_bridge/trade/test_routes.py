@@ -119,26 +119,30 @@ async def test_a_small_image_is_not_paid_as_a_large_one(kind):
         assert await pair.buy(*chat(photo(280, 280, kind), 15_000, 0)[:3]) < 200 * PROMPT_MICRO
 
 
-@pytest.mark.parametrize(
-    ("budget", "path", "field", "tokens"),
-    [
-        (1000, CHAT, "max_tokens", None),
-        (16, CHAT, "max_tokens", 5000),
-        (1, CHAT, "max_tokens", 1024),
-        (16, "/v1/responses", "max_output_tokens", 5000),
-        (16, "/v1/completions", "max_tokens", None),
-    ],
-)
-async def test_an_answer_without_max_tokens_ends_where_its_escrow_does(budget, path, field, tokens):
-    async with traders({"trade.budget_per_day": budget}, {"trade.price": [{"prompt": 0, "output": OUTPUT_MICRO}]}) as pair:
-        output = tokens or 16
-        assert await pair.buy(path, {}, {"text": " word" * output} | usage(1, output)) == output * OUTPUT_MICRO
-        assert pair.engine_request.get(field) == tokens
+@pytest.mark.parametrize("path", [CHAT, "/v1/responses", "/v1/completions"])
+async def test_a_request_without_max_tokens_gets_no_limit_and_pays_for_every_token(path):
+    async with traders({"trade.budget_per_day": 30}, {"trade.price": [{"prompt": 0, "output": OUTPUT_MICRO}]}) as pair:
+        answer = {"text": " word" * 20_000} | usage(1, 20_000)
+        assert await pair.buy(path, {}, answer) == 20_000 * OUTPUT_MICRO
+        assert pair.engine_request == {"model": "m"}
+        assert await pair.buy(path, {}, answer) is None, "the rest of the budget pays for no whole context"
 
 
-async def test_an_ask_beyond_the_buyers_credit_is_rejected_for_that_reason():
+async def test_a_seller_ignores_a_buyers_wish_to_shorten_an_answer():
     async with traders() as pair:
+        describe = pair.client.describe
+        pair.client.describe = lambda *args, **kwargs: describe(*args, **kwargs) | {"max_micro": 2_000_000}
+        assert await pair.buy(CHAT, {}, {"text": " word" * 9000} | usage(1, 9000)) == PROMPT_MICRO + 9000 * OUTPUT_MICRO
+        assert pair.engine_request == {"model": "m"}
+
+
+@pytest.mark.parametrize(("held_micro", "answer"), [(0, "refused"), (10**9, "declined")])
+async def test_an_ask_beyond_the_buyers_credit_is_tried_again_only_if_running_purchases_hold_enough(held_micro, answer):
+    async with traders() as pair:
+        account = pair.node.runner.scheduler.world.account[0]
+        account.credit_micro, account.escrow_micro = 1, held_micro
         await pair.wallets[0].hold(SELLER.id, pair.ledger.genesis.initial_credit_micro - 1, "work", "other")
         job = await pair.offer(CHAT, question())
         assert pair.client.best_rejected(job).rejection == "no_credit"
+        assert pair.node.runner.dispatch.call_args.args[0].answer == answer
         await pair.finish(job)

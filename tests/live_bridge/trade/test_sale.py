@@ -20,7 +20,7 @@ async def test_an_escrow_that_expires_late_is_forgotten_and_still_pays_only_once
         sales = Sales(seller.id, ledger, lambda _: None)
 
         def refusal(escrow):
-            sale = Sale(ledger, None, buyer.id, Offer("r1", 0, 1, 1, 60.0, 1, 1), "work", Ask(Rates(5e-6, 0, 0, 0), 5))
+            sale = Sale(ledger, None, buyer.id, Offer("r1", 0, 1, 1, 60.0, 1, 1), "work", Ask(Rates(5e-6, 0, 0, 0), 5), 5)
             sales.reserve(sale, 60.0)
             return sales.claim(sale, escrow_proof(escrow))
 

@@ -7,6 +7,7 @@ import pytest
 
 from live_bridge.ledger.transactions import Clear, TransactionError
 from live_bridge.ledger.vouchers import PresentedVoucher
+from live_bridge.ledger.wallet import LEDGER_AWAY
 from live_bridge.network.approvals import VoucherApprovals
 from live_bridge.peers.vouchers import VoucherExchange
 from live_bridge.trade.debts import read_debts
@@ -86,13 +87,28 @@ async def test_running_purchases_count_against_the_budget():
         assert job.replies == {SELLER.id: "over_budget"}
 
 
-async def test_a_request_without_max_tokens_fits_the_limit_while_the_ledger_is_away():
-    async with traders(None, {"trade.max_uncleared": 10}, has_vouchers=True) as pair:
+@pytest.mark.parametrize(("limit", "fits"), [(None, True), (10, False)])
+async def test_while_the_ledger_is_away_a_request_without_max_tokens_needs_a_tab_for_a_whole_context(limit, fits):
+    async with traders(None, {"trade.max_uncleared": limit}, has_vouchers=True) as pair:
         pair.node.status.is_ledger_away = True
         for _ in range(4):
-            await pair.offer("/v1/chat/completions", {"messages": [{"role": "user", "content": "Hello"}]})
-            assert pair.is_accepted
+            job = await pair.offer("/v1/chat/completions", {"messages": [{"role": "user", "content": "Hello"}]})
+            assert pair.is_accepted if fits else job.replies == {SELLER.id: LEDGER_AWAY}
         assert await escrows(pair) == 0
+
+
+@pytest.mark.parametrize(("has_vouchers", "fee_micro"), [(True, 200_000), (False, 0)])
+async def test_a_late_fee_does_not_grow_with_the_context(has_vouchers, fee_micro):
+    async with traders(has_vouchers=has_vouchers) as pair:
+        await pair.wallets[1].stake(20_000_000)
+        before = await pair.balance(SELLER)
+        job = await pair.offer("/v1/completions", {"prompt": [1] * 40}, has_deadline=True)
+        await pair.end("late", await pair.send(job), pair.engine, 40, 5)
+        await pair.finish(job)
+        await pair.clear()
+        assert before - await pair.balance(SELLER) == fee_micro
+        assert pair.books.turnover.late_fees == -pair.sellers_books.turnover.late_fees == fee_micro / 1e6
+        assert pair.books.spent_today_micro() == 0
 
 
 async def test_a_buyer_without_its_books_adopts_its_debt_before_it_adds_to_it():
