@@ -27,7 +27,7 @@ from wwwserve.market import membership, payment
 
 BUDGET_WAIT_S = 30.0
 """Wall-clock seconds that a request waits for open escrows to free the owner's budget."""
-BUDGET_WAIT_SHARE = 0.25
+BUDGET_WAIT_SHARE = 0.1
 """Of the time until its deadline: the most that a request with one waits for that."""
 MAX_IDLE_SELLERS, IDLE_WAIT_S = 3, 1.0
 """Before it rejects a request, a node asks so many of the sellers whose gossip shows a shorter wait (market s) than that."""
