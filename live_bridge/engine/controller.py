@@ -55,6 +55,7 @@ class EngineController:
         self._cause = ""  # of the next stop and start, unless the scheduler has asked for them
         self._is_failing = False  # requests should not wait for it
         self._failed_starts = self.failed_stops = 0  # in a row
+        self._is_suspect = False  # it has crashed, or failed to start, since it last served
         self._entered_s = self._changed_s = self._clock.now()
         self._acted_s = self._stepped_s = self._retry_s = -math.inf
         self._backoff_s = FIRST_RETRY_S
@@ -93,6 +94,11 @@ class EngineController:
     def is_running(self) -> bool:
         """Whether it is known to hold its GPU. A paused engine that the node cannot stop still does."""
         return self.observed in (STARTING, STOPPING) or (self.observed is not STOPPED and self.monitor.alive)
+
+    @property
+    def is_on_standby(self) -> bool:
+        """Whether it is off only because the scheduler has released it: it is not paused, and is not known to fail."""
+        return self.observed is STOPPED and self.wanted is Wanted.RELEASED and not self._is_suspect
 
     @property
     def _is_dry_run(self) -> bool:
@@ -348,7 +354,7 @@ class EngineController:
         self._cancel_action()
         self.driver.fallback.record_serving()
         self.error, self._cause, self._is_failing = None, "", False
-        self.is_stopped_by_node = False
+        self.is_stopped_by_node = self._is_suspect = False
         self._failed_starts = self.failed_stops = 0
         self._retry_s = -math.inf
         self.on_serving()
@@ -385,6 +391,7 @@ class EngineController:
         wait_s, self._backoff_s = self._backoff_s, min(2.0 * self._backoff_s, MAX_RETRY_S)
         self.error, self._retry_s = error, self._clock.now() + wait_s
         self.failures += 1
+        self._is_suspect |= self.observed is not STOPPING
         self._tell(f"engine {self.settings.label} fails, next try in {wait_s:g} s: {error}", logging.WARNING)
         if error.__cause__:
             LOG.warning("engine %s: %s", self.settings.label, error.__cause__)
@@ -434,8 +441,11 @@ class EngineController:
 
     def count(self) -> None:
         """Add the time since the last call to the bill. In a dry run it is what the policy would have spent."""
-        is_off = self.observed is STOPPED or (self._is_dry_run and self.provider.node.withdrawn)
-        self.meter.count(self._clock.now(), self.settings.cost_per_hour, is_running=not is_off)
+        would_release = self._is_dry_run and bool(self.provider.node.withdrawn) and not self.provider.is_paused
+        is_released = self.is_on_standby or would_release
+        self.meter.count(
+            self._clock.now(), self.settings.cost_per_hour, is_stopped=self.observed is STOPPED, is_released=is_released
+        )
 
     # -- for the operator
 

@@ -16,11 +16,13 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Any
 
+import orjson
+
 from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings
+from live_bridge.config import NodeSettings, is_pool
 from live_bridge.context import NodeContext
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.engine.client import EngineClient
@@ -31,7 +33,9 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
+from live_bridge.ledger.audit import Pages
 from live_bridge.ledger.chain import Genesis
+from live_bridge.ledger.local import LocalLedger, View
 from live_bridge.network.connector import SETTLING_S, LocalParts, NetworkConnector
 from live_bridge.node import control, factory, hang_up
 from live_bridge.node.deployment.loading import Deployment, load_deployment
@@ -49,6 +53,7 @@ from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
+from live_bridge.peers.use import USE, UseExchange
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
@@ -58,7 +63,9 @@ from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
+from live_bridge.trade.live_statement import LiveStatement
 from live_bridge.trade.rate_follower import RateFollower
+from live_bridge.trade.statement import read_remote, read_store
 from wwwserve.conf import ConfigError
 from wwwserve.market.answer_lengths import SURVEY_S
 from wwwserve.market.rng import derive_key
@@ -107,6 +114,7 @@ class Node:
         self.clock = Clock(settings.time_scale)
         self.history = History(self.clock.now)
         self.dashboard = DashboardStream()
+        self._statement: LiveStatement | None = None
 
     # -- start
 
@@ -304,8 +312,10 @@ class Node:
         self.completions.sizer.load(self._data_dir, self.identity)
         self._cleanup.push_async_callback(self.completions.sizer.save)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
+        self._uses = UseExchange(node.signer, self._peer_client, self._accountant.use)
         if network:
             network.guard(self.router)
+            self.router.add_peer_route(USE, self._uses.answer)
         elif self.settings.is_invite_only:
             from live_bridge.network.gate import refuse_strangers
 
@@ -378,6 +388,7 @@ class Node:
             (SAVE_S * self.clock.time_scale, self.completions.sizer.save),
             (self.settings.tick_s, self.node_status.sample),
             (self.gossip_s, self.connector.gossip),
+            (PAGE_S * self.clock.time_scale, self._update_statement),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (PAGE_S * self.clock.time_scale, self._storage.open),
             (PAGE_S * self.clock.time_scale, self._watch_keys),
@@ -528,6 +539,8 @@ class Node:
                 return await self.fleet.pause(engine, is_paused=action == "pause")
             case ["address"]:
                 return self.address
+            case ["use", list(members), str(since), str(until)] if self.connector.network:
+                return orjson.dumps(await self._uses.ask(members, since, until)).decode()
         return await self.connector.execute(command)
 
     async def _drain(self, server: HttpServer) -> None:
@@ -579,6 +592,25 @@ class Node:
         self.dashboard.publish_if_watched(self.node_status.snapshot)
         self.models.save(self._data_dir)
         self.connector.save_peers()
+
+    async def _update_statement(self) -> None:
+        if not (self.dashboard.is_watched and self.connector.future_wallet.done()) or is_pool(self.runner.config.terms):
+            self.node_status.statement = None
+            return
+        self._statement = self._statement or LiveStatement(self.identity.id, self.genesis, self._books, self._read_journal)
+        if self._statement.is_due or self.node_status.statement is None:
+            await self._accountant.save()
+            self.node_status.statement = await self._statement.figures(self.fleet.credits_per_unit)
+
+    async def _read_journal(self) -> tuple[Pages, View]:
+        network, ledger = self.connector.network, self.wallet.ledger
+        if network and network.credit:
+            return await network.credit.journal()
+        if isinstance(ledger, LocalLedger):
+            return await read_store(ledger.store)
+        if self.ledger and self.ledger.url:
+            return await read_remote(self.client, self.ledger.url, self.genesis)
+        raise ConnectionError("this node has left its network")
 
     async def _prune_logs(self) -> None:
         """Delete event logs that are older than the settings allow."""

@@ -84,6 +84,10 @@ class DashboardStream:
             (b"referrer-policy", b"no-referrer"),
         ]
 
+    @property
+    def is_watched(self) -> bool:
+        return bool(self._viewers)
+
     def set_labels(self, *, has_quotes: bool, may_release: bool = False, markups: Sequence[float] = PRICE_LEVELS) -> None:
         labels = label_tables(has_quotes=has_quotes, may_release=may_release, markups=markups)
         self._words = b"event: words\ndata: %b\n\n" % orjson.dumps(labels)

@@ -1,4 +1,4 @@
-"""Keeps a node's GPU cost in its books, and reports its trade and the owner's limits that have no effect."""
+"""Keeps a node's GPU cost and use in its books, and reports its trade and the owner's limits that have no effect."""
 
 import logging
 from collections import defaultdict
@@ -15,14 +15,17 @@ from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.credit_monitor import CreditMonitor
 from live_bridge.trade.outage_forecast import OutageForecast
-from live_bridge.trade.worth import EngineCosts
+from live_bridge.trade.pool import Use
+from live_bridge.trade.worth import EngineCosts, replaced_by_peers
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.market_config import MICRO
 
 _LOG = logging.getLogger(__name__)
 SAVE_S = 10.0
-"""Wall-clock seconds of GPU cost that a crash can lose."""
+"""Wall-clock seconds of GPU cost and use that a crash can lose."""
+_MAX_STALL_S = 2.0
+"""Wall-clock seconds. A node that stands still for longer serves nobody, so that time saves nothing."""
 
 
 def unused_limits(
@@ -58,7 +61,9 @@ class Accountant:
         self._buyer = buyer
         self._books = buyer.books
         self.credit = CreditMonitor(node, buyer.books)
-        self._counted_s: WeakKeyDictionary[EngineController, tuple[float, float]] = WeakKeyDictionary()  # running, listed
+        self._counted: WeakKeyDictionary[EngineController, float] = WeakKeyDictionary()  # of each meter's `paid`
+        self._counted_s = node.runner.clock.now()
+        self._saved_tokens = 0
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
         self._unsaved_costs = EngineCosts()
         self._unused: set[str] = set()
@@ -77,17 +82,20 @@ class Accountant:
         return forecast.outlook(self.credit.receivable()) if forecast else TradeOutlook()
 
     async def count(self) -> None:
-        """Add the trade and the engines' time since the last call. A dry run releases nothing, so all of its time counts."""
+        """Add the trade and the engines' time since the last call."""
         if forecast := self._outage_forecast():
             forecast.update_rates()
-        is_dry_run = self._node.runner.view.is_dry_run()
-        for engine in self._fleet.engines:
-            totals_s = engine.meter.listed_s if is_dry_run else engine.meter.running_s, engine.meter.listed_s
-            pairs = zip(totals_s, self._counted_s.get(engine, (0.0, 0.0)), strict=True)
-            actual, always_on = (max(now_s - counted_s, 0.0) / HOUR_S * engine.settings.cost_per_hour for now_s, counted_s in pairs)
-            self._counted_s[engine] = totals_s
+        clock = self._node.runner.clock
+        now = clock.now()
+        span_s = min(now - self._counted_s, self._node.settings.tick_s + _MAX_STALL_S * clock.time_scale)
+        self._counted_s = now
+        for engine in replaced_by_peers(self._fleet.engines):
+            self._unsaved_costs.always_on += span_s / HOUR_S * engine.settings.cost_per_hour
+        for engine in self._fleet.billed:
+            actual = engine.meter.paid - self._counted.get(engine, 0.0)
+            self._counted[engine] = engine.meter.paid
             self._unsaved_costs.actual += actual
-            self._unsaved_costs.always_on += always_on
+            self._unsaved_costs.always_on += actual
             if cost := actual * self._fleet.credits_per_unit:
                 self._unsaved_costs.credits += cost
                 self._unsaved[next(iter(engine.monitor.models), "")] += cost
@@ -96,11 +104,18 @@ class Accountant:
     async def save(self) -> None:
         cashier = self._buyer.cashier  # the ledger's clock is the steadier one
         is_day_unknown = cashier and cashier.is_ledger_away and self._node.status.faults.clocks.describe()
-        if not is_day_unknown and self._books.add_gpu_costs(self._unsaved, cashier.day() if cashier else "", self._unsaved_costs):
+        day = cashier.day() if cashier else ""
+        tokens = self._node.status.output_tokens - self._saved_tokens
+        if not is_day_unknown and self._books.add_gpu_costs(self._unsaved, day, self._unsaved_costs, tokens):
+            self._saved_tokens += tokens
             self._unsaved.clear()
             self._unsaved_costs = EngineCosts()
         is_member = self._node.runner.view.is_member
         self._books.record_names((record.id, record.name) for record in self._node.directory.records() if is_member(record.id))
+
+    async def use(self, since: str, until: str) -> Use:
+        await self.save()
+        return Use.from_books(self._books, since, until, self._fleet.credits_per_unit)
 
     def warn_of_unused_limits(self, own_models: Collection[str]) -> None:
         """Log each limit once when it becomes unused; models come and go."""

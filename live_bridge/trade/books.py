@@ -47,6 +47,7 @@ CREATE TABLE IF NOT EXISTS free_trades (
 CREATE TABLE IF NOT EXISTS spending (day TEXT PRIMARY KEY, micro INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMARY KEY (day, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS engine_costs (day TEXT PRIMARY KEY, credits REAL, actual REAL, always_on REAL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS own_use (day TEXT PRIMARY KEY, output INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS net_spending (hour INTEGER PRIMARY KEY, credits REAL);
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tabs (
@@ -69,6 +70,12 @@ _ADD_ENGINE_COSTS = """
 INSERT INTO engine_costs VALUES (?, ?, ?, ?) ON CONFLICT (day) DO UPDATE SET
 credits = credits + excluded.credits, actual = actual + excluded.actual, always_on = always_on + excluded.always_on
 """
+_DAYS_WITH_COSTS = "SELECT day FROM gpu_costs UNION SELECT day FROM engine_costs"
+_ADD_OWN_USE = f"""
+INSERT INTO own_use VALUES (?1, CASE WHEN ?1 IN ({_DAYS_WITH_COSTS}) THEN NULL ELSE ?2 END)
+ON CONFLICT (day) DO UPDATE SET output = output + ?2
+"""  # noqa: S608 - constants only
+"""A day that has costs before it has any use was begun by a release that did not count it, and stays NULL."""
 _ADD_NET_SPENDING = "INSERT INTO net_spending VALUES (?, ?) ON CONFLICT (hour) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_TRADE = "INSERT OR IGNORE INTO trades VALUES (?, ?, ?, ?, ?)"
 _ADD_FREE_TRADE = """
@@ -384,9 +391,13 @@ class Books:
         rows = self._read("SELECT model, prompt, cached, output FROM trades WHERE hold_id = ?", (hold_id,))
         return next(((model, Usage(*usage)) for model, *usage in rows), None)
 
-    def add_gpu_costs(self, credits_by_model: dict[str, float], day: str = "", costs: EngineCosts | None = None) -> bool:
+    def add_gpu_costs(
+        self, credits_by_model: dict[str, float], day: str = "", costs: EngineCosts | None = None, output_tokens: int | None = None
+    ) -> bool:
+        """`output_tokens` are those that the node's own users have received in the same time, from any engine."""
         day = day or self.today
-        statements: list[_Statement] = [(_ADD_GPU_COST, (day, *item)) for item in credits_by_model.items()]
+        statements: list[_Statement] = [] if output_tokens is None else [(_ADD_OWN_USE, (day, output_tokens))]
+        statements += [(_ADD_GPU_COST, (day, *item)) for item in credits_by_model.items()]
         if costs and costs.always_on:
             statements.append((_ADD_ENGINE_COSTS, (day, *astuple(costs))))
         return self._write(*statements)
@@ -394,6 +405,12 @@ class Books:
     def engine_costs(self, since: str, until: str) -> EngineCosts:
         sql = "SELECT total(credits), total(actual), total(always_on) FROM engine_costs WHERE day BETWEEN ? AND ?"
         return EngineCosts(*self._read(sql, (since, until))[0])
+
+    def own_use(self, since: str, until: str) -> int | None:
+        """Return the output tokens of the node's own users; None if it has run in the period without counting them."""
+        by_day = dict.fromkeys(day for (day,) in self._read(_DAYS_WITH_COSTS)) | dict(self._read("SELECT * FROM own_use"))
+        tokens = [output for day, output in by_day.items() if since <= day <= until]
+        return None if None in tokens else sum(filter(None, tokens))
 
     def gpu_costs(self) -> list[tuple[str, str, float]]:
         """Return day, model and credits."""

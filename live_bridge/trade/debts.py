@@ -40,6 +40,10 @@ def format_money(micro: int, credits_per_unit: float) -> str:
     return f"{micro / MICRO / credits_per_unit:.2f}"
 
 
+def is_listed_as(micro: int, money: float, credits_per_unit: float) -> bool:
+    return float(format_money(micro, credits_per_unit)) == money
+
+
 def plan_payments(owed: Mapping[str, int]) -> list[Payment]:
     """Clear n accounts with at most n - 1 payments.
 
@@ -123,6 +127,34 @@ async def read_debts(journal: Journal, since: str, until: str) -> tuple[dict[str
     return positions, confirmed
 
 
+async def amount_listed_as(journal: Journal, payer: str, payee: str, money: float, credits_per_unit: float) -> int | None:
+    """Return the micro-credits of a payment that `ledger settle` rounds to `money`, in the latest period that has one."""
+    positions, confirmed = await read_debts(journal, "", LAST_DAY)
+    today = {account: position.owed for account, position in positions.items()}
+
+    def find(owed: Mapping[str, int]) -> int | None:
+        planned = [one.amount_micro for one in plan_payments(owed) if (one.payer, one.payee) == (payer, payee)]
+        return next((micro for micro in (*planned, -owed[payer]) if is_listed_as(micro, money, credits_per_unit)), None)
+
+    if amount_micro := find(today):
+        return amount_micro
+    trade = await _trade_by_day(journal, today, "")
+    traded_later: Counter[str] = Counter()
+    for day in sorted({day for by_day in trade.values() for day in by_day} | {one.day for one in confirmed}, reverse=True):
+        traded_later.update({account: by_day[day] for account, by_day in trade.items()})  # the period ends before this day
+        paid_later = _net_paid([payment for payment in confirmed if payment.day >= day])
+        at_end = {account: today[account] - traded_later[account] - paid_later[account] for account in today}
+        if amount_micro := find(owed_for_period(at_end, paid_later, traded_later)):
+            return amount_micro
+    return None
+
+
+async def net_purchases(journal: Journal, since: str, until: str) -> dict[str, int]:
+    """Return the micro-credits that each account has spent in a period, with penalties, less those that it has earned."""
+    trade = await _trade_by_day(journal, journal.view.accounts, since, with_transfers=False)
+    return {account: -sum(micro for day, micro in by_day.items() if day <= until) for account, by_day in trade.items()}
+
+
 async def unpaid_by_day(journal: Journal, account: str, owed_today: int) -> list[int]:
     """Return what an account is still owed up to each day. Whatever is due for any period lies within these amounts."""
     trade = (await _trade_by_day(journal, [account], ""))[account]
@@ -137,7 +169,9 @@ def _net_paid(payments: list[Payment]) -> Counter[str]:
     return paid
 
 
-async def _trade_by_day(journal: Journal, accounts: Collection[str], since: str) -> dict[str, Counter[str]]:
+async def _trade_by_day(
+    journal: Journal, accounts: Collection[str], since: str, *, with_transfers: bool = True
+) -> dict[str, Counter[str]]:
     """Return the micro-credits that each account has gained. The statements read side by side, and share their pages."""
     fetch = lru_cache(8)(lambda first, count: asyncio.ensure_future(journal.pages(first, count)))
 
@@ -151,7 +185,7 @@ async def _trade_by_day(journal: Journal, accounts: Collection[str], since: str)
         by_day: Counter[str] = Counter()
         for (day, _, _), sums in statement.sums.items():
             if day >= since:
-                by_day[day] += sums["earned"] - sums["spent"] - sums["penalties"] + sums["transfers"]
+                by_day[day] += sums["earned"] - sums["spent"] - sums["penalties"] + (sums["transfers"] if with_transfers else 0)
         return by_day
 
     with closing(Books()) as books:

@@ -7,16 +7,18 @@ import sys
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
+from copy import copy, deepcopy
 from dataclasses import dataclass
 from datetime import date
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import orjson
 
 from live_bridge.config import NETWORK_FILE, NodeSettings
 from live_bridge.errors import UserError
+from live_bridge.http.client import HttpClient
 from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, read_genesis
@@ -27,6 +29,7 @@ from live_bridge.ledger.local import View, with_unbonded_stake
 from live_bridge.ledger.own_ledger import FILE
 from live_bridge.ledger.rate import SignedRate, own_rate, stored_rate
 from live_bridge.ledger.sqlite import SqliteStore
+from live_bridge.ledger.store import Store
 from live_bridge.ledger.vouchers import FEE, ClearingResult, PresentedVoucher, Series, Voucher
 from live_bridge.ledger.wallet import RENEWED
 from live_bridge.network.roster import Roster
@@ -42,7 +45,18 @@ from wwwserve.market.market_config import MICRO
 
 KEYS = ("day", "model", "peer")
 COUNTS = ("sold", "bought", "prompt_tokens", "cached_tokens", "output_tokens")
-MONEY = ("earned", "spent", "penalties", "gpu_cost", "net", "transfers", "unverified", "settlements")
+MONEY = (
+    "earned",
+    "spent",
+    "penalties",
+    "gpu_cost",
+    "net",
+    "transfers",
+    "unverified",
+    "settlements",
+    "standby_paid",
+    "standby_received",
+)
 LAST_DAY = "9999-12-31"
 
 
@@ -64,6 +78,7 @@ class Statement:
         self._books = books
         self._since = since
         self._until = until
+        self._last_day = LAST_DAY  # of the entries to read
         self._holds: dict[str, tuple[str, str]] = {}  # day and peer of this account's open escrows
         self._others_holds: set[str] = set()
         self._expected_micro: int | None = None  # the balance by the entries read; None if it depends on earlier ones
@@ -78,11 +93,26 @@ class Statement:
         """Add the period's part of the journal, as much before it as its first penalty needs, and all later clearings."""
         self._last_day = LAST_DAY if has_vouchers else self._until
         first, lead = await self._first_place(pages, view.head.place), PAGE
-        while not await self._read_from(max(first - lead, 1), pages, view):
+        while not await self._read_again(max(first - lead, 1), pages, view):
             if lead >= first:
                 raise ChainError("the journal settles an escrow that it lacks")
             lead *= 8
         self.balance_micro = sum(view.accounts[self._account])
+        self.add_books()
+
+    async def read_on(self, first: int, pages: Pages, view: View) -> Self:
+        """Add the entries from `first` on to all earlier ones. Return a copy that includes the books, so this one can go on."""
+        if self._account not in view.accounts:
+            raise ChainError(f"has no account {self._account[:8]} yet")
+        await (self._read_again if first == 1 else self._read_from)(first, pages, view)
+        whole = copy(self)
+        whole.sums = deepcopy(self.sums)
+        whole.differences = defaultdict(int)
+        whole.add_books()
+        return whole
+
+    def add_books(self) -> None:
+        """Complete the sums of the journal, once."""
         for day, model, cost in self._books.gpu_costs():
             self.sums[day, model, ""]["gpu_cost"] += round(cost * MICRO)
         for day, model, peer, is_sale, requests, *usage in self._books.free_trades():
@@ -91,6 +121,10 @@ class Statement:
         for series in tabs.keys() | self._presented.keys():
             if self._since <= series.day <= self._until:
                 self._add_vouchers(tabs.get(series) or Tab(series), self._presented.get(series))
+        for day, model, peer, is_sale, micro in self._books.standby_charges():
+            if sums := self.sums.get((day, model, peer)):  # the books may hold a bill that was not paid
+                charge, amount = ("standby_received", "earned") if is_sale else ("standby_paid", "spent")
+                sums[charge] = min(micro, sums[amount])
 
     def _add_vouchers(self, tab: Tab, presented: PresentedVoucher | None) -> None:
         """Count a signed total for its day. What the books do not explain has no model."""
@@ -143,12 +177,15 @@ class Statement:
                 high = middle
         return low
 
-    async def _read_from(self, start: int, pages: Pages, view: View) -> bool:
-        """Sum up the journal from `start`; return False if a penalty needs an earlier balance."""
+    async def _read_again(self, start: int, pages: Pages, view: View) -> bool:
         self.sums.clear()
         self._holds.clear()
         self._penalty_day = ""
         self._expected_micro = self.genesis.endowment_micro if start == 1 else None
+        return await self._read_from(start, pages, view)
+
+    async def _read_from(self, start: int, pages: Pages, view: View) -> bool:
+        """Sum up the journal from `start`; return False if a penalty needs an earlier balance."""
         for first in range(start, view.head.place + 1, PAGE):
             entries = await pages(first, min(PAGE, view.head.place + 1 - first))
             for entry in entries:
@@ -226,12 +263,13 @@ class Statement:
         self._penalty_day = ""
         return True
 
-    def summary(self, credits_per_unit: float) -> str:
-        totals: Counter[str] = Counter()
+    def figures(self, credits_per_unit: float) -> dict[str, str]:
+        """Return the amounts of the summary, in currency."""
+        totals = Counter(dict.fromkeys(MONEY, 0))
         for (day, _, _), sums in self.sums.items():
             if self._since <= day <= self._until:
                 totals.update(sums)
-        return worth.summary(totals, self._books.engine_costs(self._since, self._until), credits_per_unit)
+        return worth.figures(totals, self._books.engine_costs(self._since, self._until), credits_per_unit)
 
     def rows(self, by: Sequence[str]) -> list[list[str]]:
         """Return the cells of each group: those of `by`, COUNTS and MONEY."""
@@ -318,7 +356,7 @@ def run(args: argparse.Namespace) -> int:
         else:
             rate = asyncio.run(network_rate(args.config, data_dir, statement.genesis))
             unknown = f"{data_dir} lacks the network's rate; for a summary in currency, start the node or name its --config\n\n"
-            sys.stdout.write(statement.summary(rate) if rate else unknown)
+            sys.stdout.write(worth.summary(statement.figures(rate), rate) if rate else unknown)
             _print_table(statement, by)
     return 0
 
@@ -352,23 +390,21 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
     if not url:  # also if the node serves its ledger to nobody
         store = SqliteStore(path, make=False)
         try:
-            head, rows, _ = await store.holdings(0)
-            view = View(head, head.at_us, with_unbonded_stake(rows, head.at_us))
+            pages, view = await read_store(store)
             genesis = read_genesis((await store.journal(0, 1))[0].body)
             if _has_left(data_dir, genesis):
                 sys.stderr.write(
                     f"warning: {path} is from before this node joined another network; start the node to read that one\n"
                 )
             elif roster and roster.keeper != load(data_dir / "node.key").id:
-                sys.stderr.write(f"{describe_age(path, genesis, head)}\n")
-            yield Journal(genesis, view, store.journal, store.signed_by, store.vouchers if has_vouchers else None)
+                sys.stderr.write(f"{describe_age(path, genesis, view.head)}\n")
+            yield Journal(genesis, view, pages, store.signed_by, store.vouchers if has_vouchers else None)
         finally:
             await store.close()
         return
     async with command_client(settings, url) as client:
-        pages = partial(read_entries, client, url)
-        genesis = read_genesis((await pages(0, 1))[0].body)
-        view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts?since=0", b""), genesis, "0")  # clears nothing
+        genesis = read_genesis((await read_entries(client, url, 0, 1))[0].body)
+        pages, view = await read_remote(client, url, genesis)
         yield Journal(
             genesis,
             view,
@@ -376,6 +412,16 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
             partial(read_signed_by, client, url),
             partial(read_vouchers, client, url) if has_vouchers else None,
         )
+
+
+async def read_store(store: Store) -> tuple[Pages, View]:
+    head, rows, _ = await store.holdings(0)
+    return store.journal, View(head, head.at_us, with_unbonded_stake(rows, head.at_us))
+
+
+async def read_remote(client: HttpClient, url: str, genesis: Genesis) -> tuple[Pages, View]:
+    accounts = await read_json(client, "GET", f"{url}{PREFIX}accounts?since=0", b"")  # clears nothing
+    return partial(read_entries, client, url), read_view(accounts, genesis, "0")
 
 
 async def network_rate(config: Path | None, data_dir: Path, genesis: Genesis) -> float | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shutil
 import signal
 
@@ -14,6 +15,7 @@ from live_bridge.scheduler.events import EngineConfigured
 from live_bridge.tools.cluster.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.ledger.conftest import postgres  # noqa: F401 - a fixture
+from tests.live_bridge.network.owners import owners
 from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, REQUEST, Engine, RunningNodes, answers, market_file, settled, steady
 
 KEEPER, ANN = range(2)
@@ -120,3 +122,43 @@ async def test_members_share_one_rate_and_a_removed_creditor_is_paid(tmp_path, c
         assert "now owes 0.2" in await run(KEEPER, *payout)
         assert "already confirmed" in await run(KEEPER, *payout)
         assert "nothing is due" in await run(KEEPER, "ledger", "settle")
+
+
+@pytest.mark.e2e
+async def test_the_pool_agrees_with_the_statements_and_money_clears_a_debt(tmp_path, capsys):
+    ann, bob = range(2)
+
+    async def run(at, *args, status=0):
+        assert await asyncio.to_thread(main, [*args, "--data-dir", str(nodes.data_dirs[at])]) == status, capsys.readouterr()
+        return "".join(capsys.readouterr())
+
+    async def pool(at):
+        return {name: cells.split() for name, cells in re.findall(r"(?m)^  (\w+) \(\w+\)(.*)$", await run(at, "ledger", "settle"))}
+
+    async def outlay(at):
+        return float(re.search(r"total outlay +(\S+)", await run(at, "statement"))[1])
+
+    async with owners(tmp_path) as nodes:
+        rented = {"cost_per_hour": 360}
+        founding = {"members": {"address": f"127.0.0.1:{reserve_ports(1)[0]}"}, "ledger": {"credits_per_unit": 0.0007}}
+        await nodes.start(ann, market=nodes.market, engine=rented, **founding)
+        await nodes.start(bob, join=await nodes.invite(ann), engine=rented)
+        await nodes.until(nodes.bob_buys)  # for 0.0009 credits, which are 1.2857
+        await settled(nodes)
+        for _ in range(3):
+            tokens = (await nodes.ask(ann, **REQUEST))[1]["usage"]["completion_tokens"]
+        await nodes.tell(bob, signal.SIGTERM)
+        assert (await pool(ann))["bob"] == ["unknown", "unknown", "unknown", "1.29", "unknown", "unknown"]
+        await nodes.revive(bob)
+
+        before = [await outlay(ann), await outlay(bob)]
+        rows = await pool(bob)
+        assert [rows["ann"][:2], rows["bob"][:2]] == [[str(3 * tokens), "75.0%"], [str(tokens), "25.0%"]]
+        assert [rows["ann"][3], rows["bob"][3]] == ["-1.29", "1.29"]
+        for at, name in enumerate(("ann", "bob")):
+            assert before[at] <= float(rows[name][4]) <= await outlay(at), "the GPUs keep running"
+
+        confirm = "ledger", "confirm", "bob", "--reference=May"
+        assert "--money must be at most the 1.29" in await run(ann, *confirm, "--money=1.40", status=2)
+        assert (await run(ann, *confirm, "--money=1.29")).endswith("now owes 0\n")
+        assert "already confirmed" in await run(ann, *confirm, "--money=1.29")

@@ -5,6 +5,7 @@ import hashlib
 import io
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -21,7 +22,9 @@ from live_bridge.observability.labels import explain_observation, label_tables
 from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
-from tests.live_bridge.real_nodes import Engine, running_nodes, stream
+from tests.live_bridge.network.helpers import run_command
+from tests.live_bridge.network.owners import owners
+from tests.live_bridge.real_nodes import Engine, running_nodes, settled, stream
 from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, ROOT, WIDTH, chromium, take, until
 from tests.live_bridge.vllm.coding_agents import LOOPBACK_ONLY
 from wwwserve.market.observation import OBSERVATION_SIZE
@@ -147,7 +150,12 @@ def test_tiles_say_what_the_snapshot_says(browser):
             ["Nodes running", "2", "with this one", "the market, now"],
             ["GPUs running", "2 or more", "1 of 2 here, at 1 of 1 peers", "the market, now"],
             ["Requests in time", "75%", "30 of 40, 2 failed", f"this node\u2019s users, {since}"],
-            ["Net earnings", "-0.04 credits", "its wealth is now 80 in credit and 20 in stake", f"this node, {since}"],
+            [
+                "Balance of trade",
+                "+1,204.50",
+                "outlay 95.50\nalone 1,300.00",
+                "this node\u2019s statement, all days, in your currency",
+            ],
             ["Median latency", "3.2 s", "p95 48 s\nmean 9.5 s", "this node\u2019s users, last 5 min"],
             ["In flight", "5", "2 queued", "this node, now"],
             ["Delegated", "25%", "7 served for peers", f"this node, {since}"],
@@ -156,7 +164,8 @@ def test_tiles_say_what_the_snapshot_says(browser):
         assert await page.locator(".pill").all_text_contents() == ["policy ppo_x", "up 1 min"]
         assert await page.evaluate("document.querySelector('#news').dataset.state") == "live"
 
-    look(browser, scene, small(me=small()["me"] | {"engines": engines, "cost": {}, "wealth_gain": -0.04}))
+    statement = {"balance": "+1,204.50", "outlay": "95.50", "alone": "1,300.00"}
+    look(browser, scene, small(me=small()["me"] | {"engines": engines, "cost": {}, "statement": statement}))
 
 
 def test_attainment_reads_as_met_only_if_it_is(browser):
@@ -252,7 +261,7 @@ def test_long_latencies_and_large_sums_fit_their_tiles(browser):
         latency_s={"p50": 182.4, "p95": 992.8, "mean": 4000.0},
         nodes=[{**ann, "credit": 1_234_567.0, "stake": 654_321.0}, ben],
         totals={**small()["totals"], "arrived": 12_345_678, "in_flight": 12_345},
-        me=small()["me"] | {"target": {"attainment": 0.9966, "note": None}},
+        me=small()["me"] | {"target": {"attainment": 0.9966, "note": None}, "statement": {"balance": "+12,345,678.90"}},
         attainment=0.998,
     )
 
@@ -810,7 +819,7 @@ def test_a_seller_sees_its_price_and_margin_and_no_duels_where_there_are_none(br
 
     async def scene(page, feed, address):
         assert [await page.inner_text(f'[data-curve="{curve}"] b') for curve in ("price", "margin")] == ["250", "-3"]
-        assert "Net earnings12 credits" in await page.text_content("#tiles")
+        assert "Requests sold92 bought" in await page.text_content("#tiles")
         assert "duel" not in (await page.inner_text("main")).lower()
 
     look(browser, scene, snapshot)
@@ -967,6 +976,41 @@ def test_the_key_is_asked_for_once_stays_out_of_urls_and_is_asked_for_again_afte
             await until(page, "$('refusal').textContent.includes('revoked')")
             assert await page.is_visible("#key") and await page.is_hidden("main")
             assert not [url for url in [*urls, page.url] if "sesame" in url]
+
+    runner.run(scene())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_invite_only", [False, True])
+def test_the_card_shows_the_statements_balance_also_after_a_restart(browser, tmp_path, capsys, is_invite_only):
+    runner, program = browser
+
+    async def check(nodes, at, balance):
+        async with page_at(program, nodes.urls[at]) as page:
+            await until(page, f"$('tiles').textContent.includes('Balance of trade{balance}outlay')")
+        assert (
+            re.search(r"balance against that +(\S+)", await run_command(capsys, "statement", "--data-dir", nodes.data_dirs[at]))[1]
+            == balance
+        )
+
+    async def scene():
+        async with owners(tmp_path) as nodes:
+            rented = {"cost_per_hour": 360}
+            public = {"members": {"address": f"127.0.0.1:{reserve_ports(1)[0]}"}} if is_invite_only else {}
+            await nodes.start(
+                0, ledger={"credits_per_unit": 0.0001, "storage": "sqlite"}, market=nodes.market, engine=rented, **public
+            )
+            await nodes.start(
+                1, join=await nodes.invite(0) if is_invite_only else [nodes.urls[0]], market=nodes.market, engine=rented
+            )
+            await nodes.until(nodes.bob_buys)
+            await settled(nodes)
+            await check(nodes, 0, "+9.00")
+            await nodes.tell(1, signal.SIGKILL)
+            if is_invite_only:  # the member then has only its copy of the ledger
+                await nodes.tell(0, signal.SIGKILL)
+            await nodes.revive(1)
+            await check(nodes, 1, "-9.00")
 
     runner.run(scene())
 

@@ -158,7 +158,8 @@ async def test_a_month_is_settled_while_the_next_one_trades(tmp_path, capsys):
     [
         (["line", "ann", "-1"], "CREDITS"),
         (["confirm", "ann", "nan", "--reference", "a"], "CREDITS"),
-        (["confirm", "ann", "1", "--reference", " "], "--reference"),
+        (["confirm", "ann", "--money", "-2", "--reference", "a"], "--money"),
+        (["confirm", "ann", "--reference", " ", "1"], "--reference must"),
         (["confirm", "ann", "1", "--reference", "a"], "invite-only"),
         (["settle", "--rate", "0"], "--rate"),
     ],

@@ -20,8 +20,9 @@ from live_bridge.trade import statement, worth
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
+from live_bridge.trade.live_statement import LiveStatement
 from tests.live_bridge.ledger.helpers import LEDGER, NETWORK, FakeWallClock, person
-from tests.live_bridge.trade.traders import BUYER, SELLER, offer, rows_of, statement_of, traders
+from tests.live_bridge.trade.traders import BILL, BUYER, SELLER, buy, offer, rows_of, statement_of, traders
 
 OPEN = load_terms("open")
 
@@ -68,7 +69,7 @@ async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monke
 
     [day] = await statement_of(tmp_path, capsys, "--by", "day")
     assert day.pop("day") == "1970-01-12"
-    assert [*map(float, day.values())] == [0, 2, 60, 32, 10, 0.0, 0.34, -0.1, 2.0, -2.24, 500.0, 0.0, 0.0]
+    assert [*map(float, day.values())] == [0, 2, 60, 32, 10, 0.0, 0.34, -0.1, 2.0, -2.24, 500.0, 0.0, 0.0, 0.0, 0.0]
     assert ("'=1+1", f"'@bob ({peer.id[:8]})") in [(row["model"], row["peer"]) for row in await statement_of(tmp_path, capsys)]
     assert await statement_of(tmp_path, capsys, "--since", "1970-01-13") == []
     assert await statement_of(tmp_path, capsys, "--until", "1970-01-11") == []
@@ -119,7 +120,56 @@ def test_the_summary_keeps_gpu_costs_in_currency_and_names_those_without_a_savin
         for day in "2030-01-02", "2030-01-02", "2030-02-01":
             books.add_gpu_costs({"m": 300.0}, day, worth.EngineCosts(300.0, actual=3.0, always_on=5.0))  # at a former rate of 100
         costs = books.engine_costs("", "2030-01-31")
-    totals = {"earned": 600e6, "spent": 160e6, "penalties": 40e6, "gpu_cost": 1400e6}
-    _, *amounts, note, _ = worth.summary(totals, costs, 400.0).splitlines()
-    assert [line.split()[-1] for line in amounts] == ["8.00", "1.50", "0.50", "12.00", "+5.00"]
+    totals = {
+        "earned": 600e6,
+        "spent": 160e6,
+        "penalties": 40e6,
+        "gpu_cost": 1400e6,
+        "standby_paid": 80e6,
+        "standby_received": 400e6,
+    }
+    _, *amounts, note, _ = worth.summary(worth.figures(totals, costs, 400.0), 400.0).splitlines()
+    assert [line.split()[-1] for line in amounts] == ["8.00", "1.50", "1.00", "0.50", "0.20", "7.00", "12.00", "+5.00"]
     assert "booked 2.00 of the GPU cost" in note
+
+
+@pytest.mark.parametrize("has_vouchers", [False, True])
+async def test_the_standby_charge_is_shown_up_to_what_its_row_has_paid(has_vouchers):
+    async with traders(has_vouchers=has_vouchers) as pair:
+        await buy(pair)
+        day = pair.ledger.genesis.day(pair.ledger.now_us())
+        for owner, books, peer, micro in ((BUYER, pair.books, SELLER, 7), (SELLER, pair.sellers_books, BUYER, 10 * BILL)):
+            books.stage_standby_charge(day, "m", peer.id, micro, is_sale=owner is SELLER)
+            books.stage_standby_charge("1970-01-01", "m", peer.id, micro, is_sale=owner is SELLER)  # nothing was paid then
+            books.flush()
+        [bought], _ = await rows_of(pair, BUYER)
+        [sold], _ = await rows_of(pair, SELLER)
+        assert (bought["standby_paid"], bought["standby_received"]) == ("0.000007", "0.000000")
+        assert (sold["standby_paid"], sold["standby_received"]) == ("0.000000", f"{BILL / 1e6:.6f}")
+
+
+@pytest.mark.parametrize("has_vouchers", [False, True])
+async def test_the_dashboards_figures_follow_the_statement_and_read_each_entry_once(has_vouchers):
+    async def pages(first, count):
+        read.extend(range(first, first + count))
+        return await ledger.store.journal(first, count)
+
+    async def read_journal():
+        return pages, await ledger.view()
+
+    async with traders(has_vouchers=has_vouchers) as pair:
+        ledger = pair.ledger
+        live, head = LiveStatement(BUYER.id, pair.ledger.genesis, pair.books, read_journal), 1
+        for ending in "complete", "late", "complete":
+            await buy(pair, ending)
+            if has_vouchers and ending == "late":
+                await pair.clear()
+            read, whole = [], statement.Statement(BUYER.id, pair.ledger.genesis, pair.books)
+            await whole.read(pair.ledger.store.journal, await pair.ledger.view())
+            assert await live.figures(1e-6) == whole.figures(1e-6) and whole.figures(1e-6)["spent"] != "0.0000"
+            assert min(read) == head
+            head = max(read)
+        if not has_vouchers:
+            async with traders() as restored:
+                ledger = restored.ledger
+                assert (await live.figures(1e-6))["spent"] == "0.0000", "a ledger that has lost entries is read again"

@@ -1,0 +1,62 @@
+"""Members of an invite-only network tell each other their use and GPU cost in a period, for `ledger settle`."""
+
+import asyncio
+import re
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+
+import orjson
+from pydantic import ValidationError
+
+from live_bridge.encoding import parse_json_or_none
+from live_bridge.http.server import Response
+from live_bridge.peers.client import PeerClient, PeerUnavailableError
+from live_bridge.peers.signing import MessageSigner, SignedRequest
+from live_bridge.trade.pool import Use
+from live_bridge.trade.tabs import Allowance
+
+USE = "/peer/v1/use"
+_PATIENCE_S = 5.0
+"""Wall-clock seconds for a member's answer."""
+_DAY = re.compile(r"(\d{4}-\d\d-\d\d)?", re.ASCII)
+
+
+class UseExchange:
+    def __init__(self, signer: MessageSigner, peer_client: PeerClient, own_use: Callable[[str, str], Awaitable[Use]]) -> None:
+        self._signer = signer
+        self._peer_client = peer_client
+        self._own_use = own_use
+        self._allowances: defaultdict[str, Allowance] = defaultdict(lambda: Allowance(30, 1.0))  # by the member that asks
+
+    async def answer(self, message: SignedRequest, response: Response) -> None:
+        """The network's gate lets only members get here."""
+        status, answer = await self._answer(message)
+        body = orjson.dumps(answer)
+        response.send(status, self._signer.reply(message, status, body), body)
+
+    async def _answer(self, message: SignedRequest) -> tuple[int, object]:
+        if not self._allowances[message.sender].take(time.monotonic()):
+            return 429, {"error": "a member may ask once a second; try again later"}
+        match parse_json_or_none(message.body):
+            case {"since": str(since), "until": str(until)} if _DAY.fullmatch(since) and _DAY.fullmatch(until):
+                try:
+                    return 200, (await self._own_use(since, until)).model_dump()
+                except OSError:
+                    return 503, {"error": "this node cannot read its books"}
+        return 400, {"error": "since and until must be days, such as 2030-12-31"}
+
+    async def ask(self, members: Sequence[str], since: str, until: str) -> dict[str, object]:
+        """Return the fields of Use for each member that gives a valid answer in time."""
+        uses: dict[str, object] = {}
+
+        async def ask_one(member: str) -> None:
+            with suppress(PeerUnavailableError, TimeoutError, ValidationError):
+                async with asyncio.timeout(_PATIENCE_S):
+                    status, answer = await self._peer_client.call(member, USE, {"since": since, "until": until}, _PATIENCE_S)
+                if status == 200:
+                    uses[member] = Use.model_validate(answer).model_dump()
+
+        await asyncio.gather(*map(ask_one, members))
+        return uses
