@@ -31,6 +31,9 @@ import yaml
 from live_bridge.cli import main
 from live_bridge.config import load_terms
 from live_bridge.errors import SettingsError
+from live_bridge.network.joining import restore_agreed_settings, roster_terms
+from live_bridge.network.leaving import has_left
+from live_bridge.network.roster import Roster
 from live_bridge.node.deployment.protections import check_protections
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.stored_settings import stored_overrides
@@ -946,8 +949,9 @@ def test_a_benchmark_keeps_the_entries_that_name_their_policys_digest(release):
 
 @data_of("0.17.0")
 @pytest.mark.xdist_group("network of 0.17.0")
-def test_the_network_of_0_17_0_restarts_with_its_policies_debts_and_prices(release):
-    with node("--config=ann.yaml") as ann, node("--config=bob.yaml") as bob:
+@pytest.mark.parametrize("market", [[], ["market=open"]], ids=["stored", "open"])
+def test_the_network_of_0_17_0_restarts_with_its_policies_debts_and_prices(release, market):
+    with node("--config=ann.yaml", *market) as ann, node("--config=bob.yaml", *market) as bob:
         status = get(f"{ann}/status")
         assert (status["id"][:8], status["trade"]["owed"]) == ("bec2bd6e", -0.394505)
         assert status["policy_version"]["checksum"] == "d205325b06eb"
@@ -981,6 +985,7 @@ def with_key(url, user, body=None):
 
 
 @data_of("0.18.0")
+@pytest.mark.xdist_group("network of 0.18.0")
 def test_the_network_of_0_18_0_restarts_with_its_terms_and_protections_and_trades(release):
     with pytest.raises(SettingsError) as refusal:
         check_protections(node_settings(Path("ann.yaml"), {}), ())
@@ -992,6 +997,45 @@ def test_the_network_of_0_18_0_restarts_with_its_terms_and_protections_and_trade
         assert status["policy_version"]["checksum"] == "e036bd00f0a3"
         assert get(f"{bob}/status")["id"][:8] == "2bbbc401"
         assert eventually(served_by, bob, "l4_qwen3_8b") == "a4319151"
+
+
+@data_of("0.18.0")
+@pytest.mark.xdist_group("network of 0.18.0")
+def test_the_network_of_0_18_0_has_no_standby_charge_until_its_keeper_amends_the_terms(release):
+    def standby_while_trading():
+        assert eventually(served_by, bob, "l4_qwen3_8b") == "a4319151"
+        return [node_settings(Path(file), {}).terms.standby for file in ("ann.yaml", "bob.yaml")]
+
+    of_ann, of_bob = (*PROTECTIONS_OF_ANN, "--config=ann.yaml"), ("--config=bob.yaml",)
+    signed = Roster.load(Path("ann")).signed_bytes()
+    with node(*of_ann), node(*of_bob) as bob:
+        assert standby_while_trading() == [0, 0]
+        assert Roster.load(Path("ann")).signed_bytes() == signed
+        assert "standby 0 -> 1" in live_bridge("members", "amend", "open", "--data-dir=ann")
+        assert eventually(lambda: Roster.load(Path("bob")).terms.get("standby"))
+    with node(*of_ann), node(*of_bob) as bob:
+        assert standby_while_trading() == [1, 1]
+
+
+@data_of("0.18.0")
+def test_doctor_tells_a_keeper_what_an_amendment_would_change(release):
+    report = live_bridge("doctor", *PROTECTIONS_OF_ANN, "--config=ann.yaml", f"--listen=127.0.0.1:{reserve_ports(1)[0]}")
+    assert re.search(r"terms +warn .*share that rent.*`live_bridge members amend open` on this node", report)
+
+
+@data_of(*list(RELEASES)[5:])  # those with an open market
+def test_every_network_keeps_its_terms_also_where_market_is_open(release):
+    for folder in (file.parent for file in release.glob("*/description.json")):
+        if has_left(folder):
+            continue
+        is_member = (folder / "members").exists()
+        restore_agreed_settings(folder)  # as a start does
+        if not is_member:
+            (folder / "peers").touch()
+        for given in {}, {"market": "open"}:
+            terms = node_settings(None, {"data_dir": str(folder), "engine.kind": "fake"} | given).terms
+            assert terms.standby == 0, folder
+            assert given or not is_member or roster_terms(terms) == read_yaml(folder / "terms.yaml")
 
 
 @data_of("0.18.0")

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
@@ -48,6 +48,10 @@ _REASONS = {
 class MarketChoice(NamedTuple):
     name: str  # in conf/market, or a file
     source: Literal["given", "invite", "network", "folder", "last run", "card", "default"]
+    standby: int | None = None  # the network's or the folder's value of that term, which overrides the market's
+
+    def applied_to(self, terms: MarketConfig) -> MarketConfig:
+        return replace(terms, standby=self.standby) if terms.payment and self.standby is not None else terms
 
     @property
     def is_set(self) -> bool:
@@ -123,6 +127,7 @@ class Setup:
     adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
     trades: bool = True  # False = the node is on its own
     patient_tiers: frozenset[str] = frozenset()  # whose objectives come from the card: they guide, and are no deadlines
+    is_cost_stated: bool = False  # by the owner, so it is in the owner's currency
 
 
 def node_setup(
@@ -140,7 +145,7 @@ def node_setup(
         settings[AS_TRAINED] = card is not None and card.is_served_as_trained
         given = {**given, **settings}
     followed = (card.training or card.fleet_training) if card and given[AS_TRAINED] else None
-    terms = followed.terms if followed and market.source == "card" else read_terms(market.name)
+    terms = market.applied_to(followed.terms if followed and market.source == "card" else read_terms(market.name))
     settings |= _role(card, terms, given, engines, trades=trades)
     is_provider = MISS_COST in settings or bool(given.get(MISS_COST))
     if "decision_interval_s" not in given and (engines.may_release or is_provider):

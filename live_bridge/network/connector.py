@@ -28,6 +28,7 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.retry import Retrier, report_clone
 from live_bridge.node import control, factory
+from live_bridge.node.deployment.protections import check_currency
 from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient
 from live_bridge.peers.clones import CloneError, UrlCloneCheck
 from live_bridge.peers.delegation_client import DelegationClient
@@ -186,7 +187,7 @@ class NetworkConnector:
         except CloneError:
             report_clone(self._node.status)
             return
-        await self._refresh_rate()
+        await self._retrier.run(self._learn_rate)
         self._build_peer_api(ledger)
         self.future_wallet.set_result(self.wallet)
         self.configure(self._latest_settings)
@@ -201,6 +202,11 @@ class NetworkConnector:
         if self._retrier.start_is_over.is_set():
             _LOG.info("the node has reached its network")
             self._node.history.event("the node has reached its network")
+
+    async def _learn_rate(self) -> None:
+        await self._refresh_rate()
+        if not is_pool(self._terms):
+            check_currency(self._latest_settings, self._parts.fleet.credits_per_unit)
 
     async def _find_peers(self) -> list[dict[str, str]]:
         settings = self._node.settings

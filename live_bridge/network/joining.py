@@ -115,7 +115,7 @@ def _write_agreed_settings(folder: Path, roster: Roster) -> None:
 def check_agreed_settings(settings: NodeSettings, terms: MarketConfig, roster: Roster, *, is_keeper: bool = False) -> None:
     """A member's `market` may have been right until the keeper amended it, so that is no SettingsError."""
     agreed = [(key, getattr(settings, key), getattr(roster, key)) for key in ("network", "time_scale")]
-    agreed += [(f"market: {key}", getattr(terms, key, None), value) for key, value in roster.terms.items()]
+    agreed += [(f"market: {key}", getattr(terms, key, None), value) for key, value in ({"standby": 0} | roster.terms).items()]
     for key, ours, theirs in agreed:
         if ours != theirs:
             kind = UserError if key.startswith("market") and not is_keeper else SettingsError
@@ -219,7 +219,7 @@ def allows_vouchers(terms: MarketConfig) -> bool:
 
 
 def _found(identity: Identity, settings: NodeSettings) -> Roster:
-    terms = load_terms(settings.market)
+    terms = settings.terms
     roster = Roster(
         network=settings.network,
         terms=roster_terms(terms),

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any
 from live_bridge.config import FIRST, NETWORK_FILE, NodeSettings, given_keys, merged_settings, setting_docs, with_agreed_settings
 from live_bridge.event_loop import raise_open_file_limit, run_loop
 from live_bridge.node.deployment.market import check_nothing_is_owed
-from live_bridge.node.deployment.protections import check_protections
+from live_bridge.node.deployment.protections import check_costs, check_protections
 from live_bridge.node.deployment.setup import completed, node_settings
 from live_bridge.node.memory import releasing_memory
-from wwwserve.agents.policies.serving_setup import AS_TRAINED
+from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 from wwwserve.games import OPEN
 
@@ -97,7 +97,7 @@ def overrides(args: argparse.Namespace) -> dict[str, Any]:
     return out
 
 
-def settings_reader(args: argparse.Namespace, of_network: str | None = None) -> Callable[[], NodeSettings]:
+def settings_reader(args: argparse.Namespace, of_network: MarketChoice | None = None) -> Callable[[], NodeSettings]:
     """Return a function that reads the settings again. It refuses a file that has lost its content, as after a failed write."""
 
     def content() -> tuple[bool, bool]:
@@ -114,6 +114,7 @@ def settings_reader(args: argparse.Namespace, of_network: str | None = None) -> 
             raise ConfigError(f"{args.config}: {what}; restore it and reload, or restart the node to use the defaults")
         settings = node_settings(args.config, overrides(args), of_network)
         check_protections(settings, given_keys(args.config, overrides(args)))
+        check_costs(settings)
         had_settings, had_engines = has_settings, has_engines
         return settings
 
@@ -153,6 +154,7 @@ def _build_node(args: argparse.Namespace) -> "Node":
         args = argparse.Namespace(**vars(args) | {"settings": [*args.settings, f"market={OPEN.market}"]})
         owners = replace(owners, market=OPEN.market)
     settings = completed(owners, chosen, of_network)
+    check_costs(settings)
     return Node(settings, settings_reader(args, of_network), pending, partial(given_keys, args.config, overrides(args)))
 
 
@@ -175,4 +177,5 @@ def _check_as_member(args: argparse.Namespace) -> None:
     from live_bridge.node.deployment.loading import load_deployment
 
     settings = node_settings(args.config, overrides(args))
+    check_costs(settings)
     check_agreed_settings(settings, load_deployment(settings, 0).terms, Roster.load(Path(settings.data_dir)))

@@ -28,6 +28,8 @@ Settings = Mapping[str, Any]
 """Values by their key on the command line, such as market.payment."""
 TERMS = "terms"
 """The subject under which differing terms are recorded."""
+STANDBY = "market.standby"
+"""Nodes of release 0.18.0 or older do not state this term, and run without it."""
 _PRICE_TERMS = ("payment", *(f"price_{tier}" for tier in TIER_NAMES), "price_per_ktoken", "miss_price", "late_fee_per_mille")
 _ESSENTIAL = ("time_scale", *(f"market.{term}" for term in _PRICE_TERMS))
 """Nodes that differ in these refuse each other's work, or disagree about its price or deadline."""
@@ -52,12 +54,12 @@ def shared_settings(settings: NodeSettings, terms: MarketConfig) -> dict[str, An
 
 
 def shipped_market_in(theirs: object) -> str | None:
-    """Return the market of conf/market whose terms a peer has told, if a node can run it."""
+    """Return the market of conf/market whose terms a peer has told, if a node can run it. `standby` may differ."""
     if not isinstance(theirs, dict) or "market.quote_peers" not in theirs:
         return None
     for name in names("market"):
         with suppress(ConfigError):
-            ours = {f"market.{key}": value for key, value in asdict(load_terms(name)).items()}
+            ours = {f"market.{key}": value for key, value in asdict(load_terms(name)).items() if key != "standby"}
             if not differing_terms(orjson.loads(orjson.dumps(ours)), theirs):
                 return name
     return None
@@ -81,8 +83,13 @@ def ledger_settings(genesis: Genesis) -> Settings:
 
 def differing_terms(ours: Settings, theirs: Settings) -> list[str]:
     """Return the keys that both have with different values, essential ones first."""
+    theirs = _with_standby(theirs)
     keys = [key for key in ours if key.startswith(("market.", "time_scale")) and not _agree(ours[key], theirs.get(key, ours[key]))]
     return sorted(keys, key=lambda key: _ESSENTIAL.index(key) if key in _ESSENTIAL else len(_ESSENTIAL))
+
+
+def _with_standby(theirs: Settings) -> Settings:
+    return {STANDBY: 0, **theirs} if "market.quote_peers" in theirs else theirs
 
 
 def breaks_trade(ours: Settings, theirs: Settings) -> bool:
@@ -94,11 +101,14 @@ def describe_terms(ours: Settings, theirs: Settings, who: str, *, is_invite_only
     keys = differing_terms(ours, theirs)
     if not keys:
         return ""
+    theirs = _with_standby(theirs)
     advice = "restart one side with the other's values"
     if who == _LEDGER:
         advice = "restart this node with the ledger's values"
     elif is_invite_only:
         advice = "restart the member that has not restarted since the terms were amended"
+    elif keys == [STANDBY]:
+        advice = "upgrade both, and give both a `market` file with the same `standby`, such as {defaults: [open], standby: 1}"
     elif theirs.get("market", ours["market"]) != ours["market"] and keys != ["time_scale"]:
         keys.insert(0, "market")
         advice = f"restart the node that joined with the other's market; for this one, that is market={_format(theirs['market'])}"

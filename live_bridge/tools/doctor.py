@@ -51,7 +51,7 @@ from live_bridge.node import factory, serve
 from live_bridge.node.command_client import command_client, node_url
 from live_bridge.node.deployment.loading import load_deployment
 from live_bridge.node.deployment.network_market import market_of_network
-from live_bridge.node.deployment.protections import check_protections
+from live_bridge.node.deployment.protections import check_costs, check_protections
 from live_bridge.node.deployment.setup import completed
 from live_bridge.node.deployment.version import Version, reserve_version
 from live_bridge.node.stored_settings import data_folder, stored_overrides, working_directory
@@ -92,7 +92,10 @@ def run(args: argparse.Namespace) -> int:
         os.chdir("/")
     with chdir(directory):
         owners, chosen = merged_settings(args.config, given, needs_secrets=not stored), given_keys(args.config, given)
-        return asyncio.run(examine(completed(owners, chosen, asyncio.run(market_of_network(owners))), chosen))
+        settings = completed(owners, chosen, asyncio.run(market_of_network(owners)))
+        if not stored:  # which state a cost for every engine
+            check_costs(settings)
+        return asyncio.run(examine(settings, chosen))
 
 
 async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
@@ -120,6 +123,7 @@ async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
         checks += [("reserve", "", doctor.reserve)] if settings.reserve_target else []
         checks += [("buying", "", doctor.buying)] if load_terms(settings.market).payment else []
         checks += [("trade", "", doctor.trade), ("network", "", doctor.network)] if settings.is_invite_only else []
+        checks += [("terms", "", doctor.terms)]
         for name, subject, check in checks:
             try:
                 lines = [("ok", text)] if (text := await check()) else []
@@ -437,7 +441,7 @@ class Doctor:
         return f"alive: {alive}"
 
     def _compare_terms(self, settings_by_url: dict[str, dict[str, Any]]) -> None:
-        ours = shared_settings(self._settings, load_terms(self._settings.market))
+        ours = shared_settings(self._settings, self._settings.terms)
         for url, theirs in settings_by_url.items():
             if text := describe_terms(ours, theirs, url):
                 raise UserError(text) if breaks_trade(ours, theirs) else CheckWarning(text)
@@ -535,6 +539,13 @@ class Doctor:
         if risks := [*network_risks(data_dir)]:
             raise CheckWarning(*risks)
         return "it has a successor, and no member depends on a single relay"
+
+    async def terms(self) -> str:
+        from live_bridge.tools.network_risks import standby_advice
+
+        if not self._alone_reason and (advice := standby_advice(self._settings)):
+            raise CheckWarning(advice)
+        return ""
 
     async def credit(self) -> str:
         """Ask the running node whether it can pay peers."""

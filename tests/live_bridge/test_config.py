@@ -343,7 +343,10 @@ A100, L4 = {"url": "http://a", "profile": "a100_qwen3_32b"}, {"url": "http://b",
         ({"engines": [A100, L4, "http://c"]}, [2.74, 0.68, 1.0]),
         ({"engines": [A100, "http://c"], "engine.profile": "l4_qwen3_8b"}, [2.74, 0.68]),
         ({"engines": [A100, L4 | {"cost_per_hour": 90}], "engine.cost_per_hour": 400}, [400, 90]),
-        ({"engines": ["http://c", L4 | {"cost_per_hour": 90}]}, [1.0, 90]),
+        ({"engines": [A100, L4 | {"cost_per_hour": 68}]}, [274, 68]),
+        ({"engines": [A100, L4], "engines.1.cost_per_hour": 68}, [274, 68]),
+        ({"engines": [A100, L4 | {"cost_per_hour": 0}]}, [2.74, 0]),
+        ({"engines": ["http://c", {"url": "http://d", "cost_per_hour": 90}]}, [90, 90]),
     ],
 )
 def test_an_engine_without_a_cost_has_the_price_of_the_profile_that_its_owner_names(given, costs, tmp_path, monkeypatch):
@@ -352,6 +355,7 @@ def test_an_engine_without_a_cost_has_the_price_of_the_profile_that_its_owner_na
     assert [one.engine.cost_per_hour for one in node_settings(None, given).per_engine()] == costs
 
 
-def test_a_stated_cost_holds_for_its_engine_alone():
-    settings = node_settings(None, {"engines": [A100, L4 | {"cost_per_hour": 90}]})
-    assert [one.engine.cost_per_hour for one in settings.per_engine()] == [2.74, 90]
+@pytest.mark.parametrize("engines", [["http://c", L4 | {"cost_per_hour": 90}], [L4, {"url": "http://c", "cost_per_hour": 90}]])
+def test_a_cost_that_cannot_be_converted_to_the_currency_of_the_others_must_be_stated(engines):
+    with pytest.raises(ConfigError, match=r"engines\.0\.cost_per_hour: must be set"):
+        node_settings(None, {"engines": engines})

@@ -248,6 +248,11 @@ def test_keda_gets_its_threshold_and_a_quoted_model(tmp_path):
     assert 'vllm:num_requests_waiting{model_name="a\\"b"}' in trigger["query"] and trigger["ignoreNullValues"] == "false"
 
 
+def test_an_engine_without_a_price_takes_the_currency_of_the_others():
+    engines = fleet.from_flags(["1xl4_qwen3_8b@68", "1xa100_qwen3_32b"], "--engines").engines
+    assert [engine.entry["cost_per_hour"] for engine in engines] == [68, 274]
+
+
 def test_a_fixed_fleet_lists_only_its_engines(tmp_path):
     own = four_engines()
     deployment.write_node(tmp_path, own, Row("fixed", "", [], "always_on", own.engines[:3]))

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from live_bridge.engine.speed import COSTS
 from wwwserve.conf import ConfigError, load_checked, merge, names, read_yaml, validate
 from wwwserve.hardware import roofline
+from wwwserve.hardware.costs import Cost, in_one_currency
 from wwwserve.limits import FrontDoor
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -218,6 +219,7 @@ def _check_count(text: str, count: int, name: str) -> None:
 def from_flags(gpus: list[str], flag: str = "--gpus") -> Fleet:
     """Read the values of --engines or --gpus, each [COUNTx]PROFILE[@PRICE]."""
     engines: list[Engine] = []
+    costs: list[Cost] = []
     for text in gpus:
         match = re.fullmatch(r"(?:(\d+)[x*])?([^@]+)(?:@(\d{1,6}(?:\.\d*)?|\.\d+))?", text)
         if match is None or not 1 <= int(match[1] or 1) <= MAX_ENGINES - len(engines):
@@ -237,9 +239,12 @@ def from_flags(gpus: list[str], flag: str = "--gpus") -> Fleet:
             hardware = Path(name).name
             name = str(Path(name).absolute())
         for _ in range(int(match[1] or 1)):
-            engine = Engine(hardware, profile, {"url": placeholder_url(len(engines)), "profile": name})
-            engines.append(_with_price(engine, float(match[3]) if match[3] else profile.cost_per_hour))
-    return Fleet(engines, {}, {"service_tier": "default"})
+            engines.append(Engine(hardware, profile, {"url": placeholder_url(len(engines)), "profile": name}))
+            costs.append(Cost(float(match[3]) if match[3] else None, name, profile.cost_per_hour))
+    prices = [price for price in in_one_currency(costs) if price is not None]
+    if len(prices) < len(engines):
+        raise ConfigError(f"{flag}: must give all engines a price, since no profile's price relates them, got {gpus}; add @PRICE")
+    return Fleet([*map(_with_price, engines, prices)], {}, {"service_tier": "default"})
 
 
 def described_engine(description: dict[str, Any], place: str, folder: Path | None) -> Engine:

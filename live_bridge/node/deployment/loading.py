@@ -6,7 +6,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import TERMS_FILE, NodeSettings, defaults, load_terms
+from live_bridge.config import TERMS_FILE, NodeSettings, defaults
 from live_bridge.errors import UserError
 from live_bridge.node.deployment.policy_warnings import policy_warnings
 from live_bridge.node.deployment.user_code import read_sources
@@ -76,7 +76,7 @@ class Deployment:
 
 def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
     """Raise a ConfigError or a UserError if a node could not run with these files."""
-    terms = load_terms(settings.market)
+    terms = settings.terms
     settings.trade.check(terms)
     policy = load_policy(settings.policy, settings.decision_interval_s, seed)
     is_on_its_own = settings.setup is not None and not settings.setup.trades

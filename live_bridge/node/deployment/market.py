@@ -3,9 +3,10 @@
 import json
 import os
 import shlex
-from dataclasses import asdict
+from contextlib import suppress
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import yaml
 
@@ -25,29 +26,51 @@ from live_bridge.ledger.own_ledger import KEY, fits_terms, has_other_accounts, s
 from live_bridge.private_files import write_private
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice, PolicyCard
 from wwwserve.agents.policies.training_terms import read_terms, shipped_name
-from wwwserve.conf import ConfigError
+from wwwserve.conf import YAML, ConfigError, read_yaml
 from wwwserve.games import OPEN, game_of
 from wwwserve.market.market_config import MarketConfig
 
 
-def choose_market(settings: NodeSettings, card: PolicyCard | None, of_network: str | None = None) -> MarketChoice:
+def choose_market(settings: NodeSettings, card: PolicyCard | None, of_network: MarketChoice | None = None) -> MarketChoice:
     """Return the market that is given, else that of the network or the folder, else that of the card, else the open one.
 
     of_network   that of a network which the node joins by URL, if it has answered
     errors       ConfigError for a policy that cannot play the network's game
     """
     if settings.market:
-        return MarketChoice(settings.market, "given")
-    stored = MarketChoice(of_network, "network") if of_network else _stored_market(settings)
+        standby = of_network.standby if of_network else _standby_of_network(settings)
+        return MarketChoice(settings.market, "given", None if states_standby(settings.market) else standby)
+    stored = of_network or _stored_market(settings)
     if stored is None:
         return _market_of_card(settings, card)
+    if stored.standby is None:
+        stored = stored._replace(standby=_standby_of_network(settings))
     conflict = _conflict(settings, card, read_terms(stored.name))
-    if of_network or _is_in_network(settings):
+    if of_network or is_in_network(settings):
         if conflict:
             raise ConfigError(f"policy: {conflict}; {_ways_out(card, stored)}")
         return stored
     is_provisional = stored.source == "last run" and (settings.expects_peers or (card and card.game))
     return _market_of_card(settings, card) if conflict or is_provisional else stored
+
+
+def states_standby(market: str) -> bool:
+    """Return whether a market is a file that sets this term itself. One that only extends a shipped market has not asked for it."""
+    with suppress(ConfigError):  # loading the terms reports it
+        return market.lower().endswith(YAML) and "standby" in read_yaml(Path(market))
+    return False
+
+
+def _standby_of_network(settings: NodeSettings) -> int | None:
+    """Return the term as the folder's network has it. Those of release 0.18.0 or older lack it, whatever their market's name."""
+    folder = Path(settings.data_dir)
+    if not is_in_network(settings):
+        return None
+    for name in TERMS_FILE, TRAINED_TERMS_FILE:
+        with suppress(ConfigError):
+            terms = read_terms(str(folder / name))
+            return terms.standby if terms.payment else None
+    return None if last_settings(folder) is None else 0
 
 
 def _market_of_card(settings: NodeSettings, card: PolicyCard | None) -> MarketChoice:
@@ -64,7 +87,7 @@ def _conflict(settings: NodeSettings, card: PolicyCard | None, terms: MarketConf
     trained = card.game.terms
     if (bool(trained.payment), trained.elastic) == (bool(terms.payment), terms.elastic):
         return ""
-    theirs = shipped_name(terms) or game_of(asdict(terms)).market
+    theirs = _shipped_name(terms) or game_of(asdict(terms)).market
     return (
         f"{card.name} was trained in market={card.game.market_name or game_of(card.game.market).market}, and cannot play "
         f"in market={theirs} of this node's network: its training had {card.game.market_difference(terms)}"
@@ -78,7 +101,7 @@ def _ways_out(card: PolicyCard | None, stored: MarketChoice) -> str:
     return f"leave out the policy, {move}, or set {AS_TRAINED}=false to run it outside its game"
 
 
-def _is_in_network(settings: NodeSettings) -> bool:
+def is_in_network(settings: NodeSettings) -> bool:
     """Whether others count on the terms of this folder."""
     folder = Path(settings.data_dir)
     if os.access(folder / NETWORK_FILE, os.F_OK):
@@ -91,9 +114,9 @@ def _stored_market(settings: NodeSettings) -> MarketChoice | None:
     if os.access(folder / NETWORK_FILE, os.F_OK):
         return MarketChoice(str(folder / TERMS_FILE), "invite")
     if os.access(folder / TERMS_FILE, os.F_OK):
-        stored = MarketChoice(_name_of(folder / TERMS_FILE), "folder")
+        stored = _market_in(folder / TERMS_FILE, "folder")
     elif os.access(folder / TRAINED_TERMS_FILE, os.F_OK):
-        stored = MarketChoice(_name_of(folder / TRAINED_TERMS_FILE), "last run")
+        stored = _market_in(folder / TRAINED_TERMS_FILE, "last run")
     else:
         former = _market_before_terms_file(settings)
         return MarketChoice(former, "folder") if former else None
@@ -134,11 +157,17 @@ def check_nothing_is_owed(settings: NodeSettings) -> None:
         )
 
 
-def _name_of(file: Path) -> str:
+def _market_in(file: Path, source: Literal["folder", "last run"]) -> MarketChoice:
     try:
-        return shipped_name(read_terms(str(file))) or str(file)
+        terms = read_terms(str(file))
     except ConfigError as error:
         raise ConfigError(f"{error}; restore that file from a backup, or set `market`") from None
+    return MarketChoice(_shipped_name(terms) or str(file), source, terms.standby if states_standby(str(file)) else None)
+
+
+def _shipped_name(terms: MarketConfig) -> str | None:
+    """A market keeps its name without the standby charge."""
+    return shipped_name(replace(terms, standby=1) if terms.payment else terms)
 
 
 def store_market(settings: NodeSettings, terms: MarketConfig) -> None:

@@ -87,7 +87,7 @@ def _changed_terms(training: Training, settings: NodeSettings, terms: MarketConf
 
 def _difference_from_terms(policy: LoadedPolicy, settings: NodeSettings) -> str:
     """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree."""
-    terms, capacity = load_terms(settings.market), settings.capacity
+    terms, capacity = settings.terms, settings.capacity
     training = _training_to_match(policy.name, training_in(card_of(policy.policy)), settings, terms)
     if training is None:
         return ""

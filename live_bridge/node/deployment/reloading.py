@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart, reloaded_settings
+from live_bridge.config import NodeSettings, engine_profile, needs_restart, reloaded_settings
 from live_bridge.engine.monitor import engine_key
 from live_bridge.errors import UserError
 from live_bridge.node.deployment.loading import Deployment, load_deployment
@@ -17,7 +17,7 @@ def reload_deployment(initial: Deployment, read_settings: Callable[[], NodeSetti
     """
     warn_once.cache_clear()
     fresh = read_settings()
-    if load_terms(fresh.market) != initial.terms:
+    if fresh.terms != initial.terms:
         raise UserError(
             f"market: {fresh.market} has other terms than the node started with, and the policy's role depends on them; "
             "restart the node, or restore the market and reload"

@@ -1,12 +1,12 @@
 """Completes a node's settings with what its owner has left open, from the policy's card and the data folder."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import NodeSettings, given_keys, merged_settings
+from live_bridge.config import NodeSettings, given_keys, merged_settings, states_cost
 from live_bridge.node.deployment.market import choose_market
 from live_bridge.node.deployment.user_code import import_user_code
 from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
@@ -31,7 +31,7 @@ ROUTER_POLICY = QUOTES.policy
 
 
 def node_settings(
-    file: Path | None, overrides: Mapping[str, Any], of_network: str | None = None, *, needs_secrets: bool = True
+    file: Path | None, overrides: Mapping[str, Any], of_network: MarketChoice | None = None, *, needs_secrets: bool = True
 ) -> NodeSettings:
     """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and complete the result.
 
@@ -40,7 +40,7 @@ def node_settings(
     return completed(merged_settings(file, overrides, needs_secrets=needs_secrets), given_keys(file, overrides), of_network)
 
 
-def completed(settings: NodeSettings, chosen: Container[str], of_network: str | None = None) -> NodeSettings:
+def completed(settings: NodeSettings, chosen: Collection[str], of_network: MarketChoice | None = None) -> NodeSettings:
     """Fill in the market, the policy and what follows from them. `setup` of the result has what was added.
 
     chosen       the keys that the owner has set
@@ -52,7 +52,7 @@ def completed(settings: NodeSettings, chosen: Container[str], of_network: str | 
         settings = replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
     card = replace(PolicyCard.read(settings.policy), price_check=_sets_prices) if settings.policy else None
     setup = _setup_of(settings, chosen, card, choose_market(settings, card, of_network))
-    settings = _with_setup(settings, setup)
+    settings = _with_setup(settings, replace(setup, is_cost_stated=states_cost(chosen)))
     if settings.capacity.reserve:
         settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
     return replace(settings, policy=settings.policy or _default_policy(settings, setup.terms))

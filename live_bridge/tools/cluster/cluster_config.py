@@ -31,6 +31,7 @@ from wwwserve.conf import ConfigError, flatten, load, parse_value, validate, wit
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.errors import warn_once
+from wwwserve.hardware.costs import Cost, in_one_currency
 from wwwserve.limits import as_on_a_node
 from wwwserve.market.action import TIER_NAMES
 
@@ -355,7 +356,7 @@ def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
         raise ConfigError(
             f"{file}: must be a list with one entry per node, such as `- {{url: URL, profile: FILE}}`, got {entries!r}"
         )
-    engines = []
+    engines, costs = [], []
     for number, written in enumerate(entries):
         place = f"{file}: entry {number}"
         entry = as_written(resolve_paths(Variables().expand(written, place), file))  # each node reads its secrets itself
@@ -363,8 +364,12 @@ def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
             raise ConfigError(f"{place} must be a mapping with profile, got {entry!r}; `live_bridge calibrate` measures one")
         refuse_replica_sets(f"{place}: url", entry.get("url"))
         settings = _settings_of(entry, place)
-        engines.append({"kind": settings.kind, "cost_per_hour": load_profile(settings.profile).cost_per_hour} | entry)
-    return tuple(engines)
+        engines.append({"kind": settings.kind} | entry)
+        stated = settings.cost_per_hour if "cost_per_hour" in entry else None
+        costs.append(Cost(stated, settings.profile, load_profile(settings.profile).cost_per_hour))
+    if None in (prices := in_one_currency(costs)):
+        raise ConfigError(f"{file}: entry {prices.index(None)} must have cost_per_hour, since others do; set it in their currency")
+    return tuple({"cost_per_hour": price} | engine for price, engine in zip(prices, engines, strict=True))
 
 
 def _settings_of(engine: dict[str, Any], place: str = "engine") -> EngineSettings:

@@ -205,6 +205,14 @@ def test_engines_without_sleep_mode_stay_on_in_the_same_game(policy, caplog):
     assert not any(spec.releasable for spec in config.simulate([]).places)
 
 
+def test_an_engine_of_a_file_without_a_cost_takes_the_currency_of_the_others(tmp_path):
+    (tmp_path / "engines.yaml").write_text(
+        "[{kind: fake, profile: l4_qwen3_8b, cost_per_hour: 68}, {kind: fake, profile: a100_qwen3_32b}]"
+    )
+    engines = config_of([], "--engines", str(tmp_path / "engines.yaml")).engines
+    assert [engine["cost_per_hour"] for engine in engines] == [68, 274]
+
+
 def test_a_file_of_engines_may_be_utf_16_and_name_files_beside_it(tmp_path):
     (tmp_path / "own.yaml").write_text("defaults: [l4_qwen3_8b]")
     (tmp_path / "engines.yaml").write_text("- {kind: fake, profile: own.yaml}", encoding="utf-16")
