@@ -69,14 +69,16 @@ def resolve(stated: Mapping[str, Any], advice: CardAdvice, role: Role) -> Resolv
         state = WATCHES if advice.make_or_buy is False else ON
     else:
         state = ON if make_or_buy else OFF
+    target = 0.0 if role is Role.ROUTER else float(stated["target_attainment"] or 0.0)
     own = ProviderLimits(
-        target=0.0 if role is Role.ROUTER else float(stated["target_attainment"] or 0.0),
+        target=target,
         headroom=float(headroom or (FALLBACK_HEADROOM if reserve == FALLBACK else HEADROOM)),
         min_headroom=float(headroom or 0.0),
         uses_learned=int(reserve not in (FORMULA, FALLBACK)),
         discounts_prices=int(advice.was_trained_under_limits or not as_trained),
         checks_prices=int(bool(stated["check_prices"])),
         make_or_buy=state,
+        covers_cost=int(target > 0.0 and not as_trained),
     )
     return ResolvedLimits(own, after_handover(own) if as_trained else None)
 
@@ -84,7 +86,8 @@ def resolve(stated: Mapping[str, Any], advice: CardAdvice, role: Role) -> Resolv
 def after_handover(own: ProviderLimits) -> ProviderLimits:
     """The default provider plays as on any node. A thin reserve suits only the policy that was trained for it."""
     make_or_buy = OFF if own.make_or_buy == OFF else ON
-    return replace(own, headroom=own.min_headroom or HEADROOM, uses_learned=1, discounts_prices=1, make_or_buy=make_or_buy)
+    headroom, covers_cost = own.min_headroom or HEADROOM, int(own.target > 0.0)
+    return replace(own, headroom=headroom, uses_learned=1, discounts_prices=1, make_or_buy=make_or_buy, covers_cost=covers_cost)
 
 
 def as_on_a_node(limits: Mapping[str, Any]) -> dict[str, Any]:

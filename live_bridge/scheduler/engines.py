@@ -33,6 +33,8 @@ _MAX_PROVEN_LOAD = 3.0
 """A queue also holds the excess of earlier minutes."""
 _USUAL_TOKENS = 500
 """Length of prompt and answer for posted prices, until the engine has seen a request."""
+_BATCH_SLOWDOWN = 2.0
+"""Over its time on an idle engine: the least that the price of a request without a deadline allows it."""
 TIE_BREAK = 1e-6
 """Relative difference in cost by which equal engines have an order."""
 
@@ -244,12 +246,16 @@ class OwnEngine:
         with self.at_market_cost():
             make_or_buy.record_sale(self.node, self.world.terms[0], bill_micro)
 
-    def price(self, record: Any, now: float) -> tuple[payment.Rates, payment.Job, float]:
+    def price(self, record: Any, now: float, *, has_deadline: bool) -> tuple[payment.Rates, payment.Job, float]:
         """Return the rates for a peer's request, its costs, and the part of its quote (misses) that they charge for."""
         world, terms = self.world, self.world.terms[0]
         with self.at_market_cost():
             features = quotes.features_of(world, SELF, record, now)
             ask, surcharge = quotes.ask_for(world, SELF, record, features)
+            if not has_deadline:  # the time of its tier would cost a long answer as if it had the engine to itself
+                alone_s = provider.forecast_alone(self.load.profile, record.prompt_tokens, record.forecast_tokens)
+                record = copy(record)
+                record.deadline_s = max(record.deadline_s, record.arrival_s + _BATCH_SLOWDOWN * alone_s)
             job = payment.job_of(terms, self.node, self.load.profile, record, features.cached_tokens)
             rates = self._rates(job, ask)
         return rates, job, ask / payment.miss_price(terms) - surcharge
@@ -432,8 +438,10 @@ class OwnEngines:
             row.token_cost = min(one.token_cost for one in rows)
             row.wait_s, row.pace_s = min(one.wait_s for one in rows), min(one.pace_s for one in rows)
             row.usage = sum(one.usage * one.capacity_tps for one in rows) / row.capacity_tps
-        row.standing = max((one.standing for one in serving), default=membership.UNRANKED)
-        row.rent = sum(one.rent for one in serving if one.standing != membership.STAYS_ON)
+        released = sorted((one.row for one in self.all if one.node.withdrawn), key=lambda one: one.rent)
+        ranked = serving or released[:1]  # otherwise the engine that it would start
+        row.standing = max((one.standing for one in ranked), default=membership.UNRANKED)
+        row.rent = sum(one.rent for one in ranked if one.standing != membership.STAYS_ON) or sum(one.rent for one in ranked)
         row.needed_tps = max(one.row.needed_tps for one in self.all)
         row.miss_floor_tps = max(one.row.miss_floor_tps for one in self.all)
         for tier in range(TIERS):

@@ -8,7 +8,7 @@ from live_bridge.scheduler.events import EVENTS, MESSAGES, Event
 from live_bridge.scheduler.requests import SchedulerConfig
 
 FORMAT = 10
-RULES_REVISION = 3
+RULES_REVISION = 4
 """Raise it when the scheduler's state or its commands for the same events change. Only a log of this revision is replayed."""
 
 Fields = Mapping[str, Sequence[str]]

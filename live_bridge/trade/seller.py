@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
-from live_bridge.config import NodeSettings
+from live_bridge.config import TradeSettings
 from live_bridge.encoding import canonical_bytes
 from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.identity import Identity, verify
@@ -36,16 +36,12 @@ _FREE = Rates(0.0, 0.0, 0.0, 0.0)
 
 
 class Seller:
-    def __init__(self, settings: NodeSettings, runner: SchedulerRunner, identity: Identity, books: Books) -> None:
-        self.configure(settings)
+    def __init__(self, limits: TradeSettings, runner: SchedulerRunner, identity: Identity, books: Books) -> None:
+        self.limits = limits
         self.books = books
         self._runner = runner
         self._identity = identity
         self._redeemed: dict[str, float] = {}  # expiry by signature, oldest first
-
-    def configure(self, settings: NodeSettings) -> None:
-        self.limits = settings.trade
-        self._has_target = settings.capacity.target > 0.0
 
     def priced_name(self, model: str, listed: Mapping[str, dict[str, Any]]) -> str:
         """Return the name under which the owner has priced a model, so that no buyer evades that price by another name.
@@ -70,11 +66,6 @@ class Seller:
         floor = Rates(*map(max, _FREE, *floors))
         return floor if all(fixed) else Rates(*map(max, rates, floor))
 
-    def _covering(self, rates: Rates, cost: Rates) -> Rates:
-        """Raise the policy's rates to the cost of the tokens. Without a target, a policy plays the game that it has learned."""
-        has_floor = self._has_target and self._runner.config.terms.payment == "asks"
-        return Rates(*map(max, rates, cost)) if has_floor else rates
-
     def ask(self, buyer: str, offer: Offer, coverage: Coverage, contexts: Mapping[str, int], price: Price) -> Ask:
         """Sign the ask for a request. Its maximum pays for the longest answer: without `max_tokens`, a whole context.
 
@@ -88,7 +79,7 @@ class Seller:
         longest = Usage(coverage.max_prompt, 0, output)
         cached = min(price.cached_tokens, offer.prompt_tokens)
         cost = Rates(0.0, *price.job.token_costs)
-        rates = self._covering(Rates(*price.rates), cost)
+        rates = Rates(*price.rates)
         limit = default_limit(payment.miss_price(runner.terms))
         if coverage.is_per_token:
             rates = per_token(rates, Usage(offer.prompt_tokens, cached, min(offer.forecast_tokens, offer.max_tokens)))

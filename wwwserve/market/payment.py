@@ -164,9 +164,17 @@ def _apply_rule(rule: int, seller: Seller, sale: Sale) -> float:
 
 
 @hot
+def selling_markup(terms: Terms, node: provider.Provider) -> float:
+    """The policy's markup, raised as far as the owner's limits keep an ask from falling below the seller's own cost."""
+    if node.covers_cost == 1 and terms.payment_rule == _ASKS:
+        return max(node.markup, 1.0 / node.cost_advantage)
+    return node.markup
+
+
+@hot
 def price_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, congestion: float, surplus: float) -> float:
     """Apply the market's payment rule; the price is not yet capped."""
-    return price_at(terms, node, seller, job, node.markup, congestion, surplus)
+    return price_at(terms, node, seller, job, selling_markup(terms, node), congestion, surplus)
 
 
 @hot

@@ -1,7 +1,7 @@
 """Asks bind, counts are checked, and the owner's limits outrank the policy."""
 
 import asyncio
-from dataclasses import replace
+from dataclasses import asdict, replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
@@ -32,6 +32,8 @@ from tests.live_bridge.real_nodes import market_file
 from tests.live_bridge.schedulers import PATIENT, UNLIMITED_PROVIDER, URGENT, limits, memory_books, news, runner_of, scheduler
 from wwwserve.agents.policies.registry import OPEN_POLICY
 from wwwserve.conf import ConfigError
+from wwwserve.limits import OwnerLimits
+from wwwserve.market.engine_model import decode_s
 from wwwserve.market.payment import Job, Rates, Tokens
 
 OPEN = load_terms("open")
@@ -43,10 +45,9 @@ LONGEST = Usage(1000, 0, 200)
 FACTS = RequestInfo(100, 50, True, "m", 200, PATIENT, states_length=True)
 
 
-def seller_with(settings=None, terms=OPEN, **limits):
+def seller_with(**limits):
     clock = SimpleNamespace(now=lambda: 0.0, time_scale=1.0)
-    settings = replace(node_settings(None, settings or {}), trade=TradeSettings(**limits))
-    return Seller(settings, runner_of(scheduler(terms=terms), clock), person(1), memory_books()), clock
+    return Seller(TradeSettings(**limits), runner_of(scheduler(terms=OPEN), clock), person(1), memory_books()), clock
 
 
 def price_of(offer, rates=RATES, markup=2.0):
@@ -134,14 +135,24 @@ def test_a_seller_lowers_its_markup_to_a_buyers_default_limit_but_not_its_cost(m
     assert buyer_with().rejection_reason("m", ask, Usage(1000, 0, max_tokens)) == objection
 
 
-@pytest.mark.parametrize("is_per_token", [False, True])
-@pytest.mark.parametrize(
-    ("settings", "payment", "factor"), [({}, "asks", 2.0), ({"capacity.miss_cost": 0.005}, "asks", 1.0), ({}, "per_token", 1.0)]
-)
-def test_a_node_with_a_target_asks_at_least_its_cost_for_each_token(settings, payment, factor, is_per_token):
-    seller, _ = seller_with(settings, replace(OPEN, payment=payment))
-    ask = ask_of(seller, rates=RATES._replace(fixed=0.0), markup=0.5, is_per_token=is_per_token)
-    assert ask.rates[1:] == pytest.approx([factor * rate for rate in RATES[1:]])
+@pytest.mark.parametrize(("markup", "advantage"), [(0.6, 1.0), (2.0, 0.2)], ids=["a low markup", "cheaper rivals"])
+@pytest.mark.parametrize(("as_trained", "covers_cost"), [(False, True), (True, False)], ids=["default", "as trained"])
+def test_a_default_seller_asks_at_least_its_cost_for_each_token(as_trained, covers_cost, markup, advantage):
+    node = provider()
+    own = asdict(OwnerLimits(target_attainment=0.99, as_trained=as_trained).resolved().own)
+    node.handle(replace(limits(UNLIMITED_PROVIDER), own=own), 0.0)
+    node.node.markup, node.node.cost_advantage = markup, advantage
+    price = node.handle(on.QuoteRequested("q", PATIENT, 100, 50, 1e4, []), 1.0)[0]
+    factor = 1.0 if covers_cost else markup * advantage
+    assert price.rates[1:] == pytest.approx([factor * cost for cost in price.job.token_costs])
+
+
+def test_a_long_answer_without_a_deadline_is_priced_in_a_batch():
+    node = provider()
+    asked = on.QuoteRequested("q", PATIENT, 100, 6000, 60.0, [])
+    asked.is_only_here, asked.has_deadline = True, False
+    alone = node.node.cost_per_s * OPEN.miss_price * decode_s(node.world.profile[0], 1, 0)
+    assert node.handle(asked, 1.0)[0].job.token_costs.output < alone / 2
 
 
 def test_an_owner_may_fix_a_price_below_its_cost():

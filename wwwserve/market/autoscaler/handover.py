@@ -17,6 +17,7 @@ def take_limits(node: Provider, limits: ProviderLimits) -> None:
     node.uses_learned = limits.uses_learned
     node.discounts_prices = limits.discounts_prices
     node.make_or_buy = limits.make_or_buy
+    node.covers_cost = limits.covers_cost
     if not learned.applies(node):
         node.is_learned = 0
 

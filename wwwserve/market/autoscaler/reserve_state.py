@@ -28,6 +28,7 @@ class ProviderLimits:
     discounts_prices: int  # 1: the target shifts routing away from misses; 0: prices count in full, and limits only veto
     checks_prices: int  # 1: only the fair part of an ask is discounted
     make_or_buy: int  # OFF, ON or WATCHES
+    covers_cost: int  # 1: no ask is below the provider's own cost
 
 
 class History:
