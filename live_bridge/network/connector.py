@@ -239,8 +239,9 @@ class NetworkConnector:
         parts = self._parts
         peer_client = parts.peer_client
         self.messenger = Messenger(node, peer_client)
+        receivable, standby = parts.accountant.credit.receivable, parts.delegation_client.buyer.standby
         self.delegation_server = DelegationServer(
-            node, parts.engine_client, self.wallet, parts.models, parts.books, parts.accountant.credit.receivable, self.cashier
+            node, parts.engine_client, self.wallet, parts.models, parts.books, receivable, self.cashier, standby
         )
         seller = self.delegation_server.seller
         self.membership = Membership(

@@ -74,9 +74,11 @@ from live_bridge.trade.payment_monitor import CHECK_S, PaymentMonitor
 from live_bridge.trade.purchase import Order, Purchase, PurchaseState
 from live_bridge.trade.sale import MAX_OWED
 from live_bridge.trade.settler import RECONCILE_S
+from live_bridge.trade.standby import StandbyAccounts
 from live_bridge.trade.tokenizer import Tokenizers
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.market.standby import INTERVAL_S
 
 MOST_EMBEDDINGS = 4 * MOST_BODY
 """A batch of embeddings is larger than any text."""
@@ -133,6 +135,8 @@ class DelegationClient:
         self._audits = audits
         self._engine_client = engine_client
         self.buyer = Buyer(node.settings.trade, node.runner.config.terms, books or Books(), wallet.result)
+        if node.runner.config.terms.standby:
+            self.buyer.standby = StandbyAccounts(node.runner, self.buyer.books)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
         self.refusals = Refusals()
         self._payments = PaymentMonitor(node.runner)
@@ -145,7 +149,10 @@ class DelegationClient:
 
     def rounds(self) -> list[tuple[float, Callable[[], Awaitable[None]]]]:
         """Return the periodic tasks with their intervals in wall-clock seconds. A pool pays nothing, and has none."""
-        return [(CHECK_S, self.check_payments), (RECONCILE_S, self.buyer.settler.reconcile)] if self.buyer.has_statement else []
+        if not self.buyer.has_statement:
+            return []
+        standby = [(self._runner.clock.to_wall_seconds(INTERVAL_S), self.buyer.standby.accrue)] if self.buyer.standby else []
+        return [(CHECK_S, self.check_payments), (RECONCILE_S, self.buyer.settler.reconcile), *standby]
 
     async def check_payments(self) -> None:
         is_away = self._is_ledger_away or self._wallet.result().is_stalled

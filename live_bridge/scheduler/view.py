@@ -11,9 +11,11 @@ from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF
-from wwwserve.market import payment, protocol
+from wwwserve.market import payment, protocol, standby
 from wwwserve.market.action import MASK_SIZE, TIERS
+from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
 from wwwserve.market.engine_model import decode_s
+from wwwserve.market.jit import allocate_records
 from wwwserve.market.membership import Member
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.provider import REFERENCE_BATCH, RELEASED, SERVING, has_place
@@ -85,6 +87,18 @@ class SchedulerView:
     def gossip_row(self, member: int = SELF) -> Member:
         row: Member = self._scheduler.world.row[member]
         return deepcopy(row)
+
+    def shares_rent_with(self, peer: str) -> bool:
+        """Whether the standby charge applies between this node and a peer."""
+        world, node, index = self._scheduler.world, self._scheduler.node, self._scheduler.peers.index.get(peer)
+        return index is not None and standby.applies(world.terms[0], node) and standby.takes_part(node, world.row[index])
+
+    def accrue_standby(self, accounts: Sequence[standby.Account], span_s: float) -> None:
+        """Advance the caller's accounts, which are in the order of `member_ids`."""
+        world, node = self._scheduler.world, self._scheduler.node
+        if standby.applies(world.terms[0], node):
+            scratch = allocate_records(CANDIDATE, len(accounts))
+            standby.accrue(node, world.terms[0], world.row, accounts, scratch, range(len(accounts)), SELF, span_s)
 
     # -- requests
 

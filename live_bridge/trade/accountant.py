@@ -146,6 +146,7 @@ class Accountant:
             "budget_per_day": self._buyer.limits.budget_per_day,
             "max_owed": self._buyer.limits.max_owed,
             **self.credit.report(),
+            "standby": self._buyer.standby.report() if self._buyer.standby else None,
             "credits_per_unit": self._fleet.credits_per_unit,
             "markup": posted.markup if posted else None,
             "output_price": posted.by_model[0][1] if posted and posted.by_model else None,

@@ -30,7 +30,19 @@ class Bill(NamedTuple):
     outcome: Outcome
     usage: Usage  # the tokens that are billed
     reported: Usage  # those that the client sees, for the books
-    amount_micro: int  # owed unless the answer is late
+    amount_micro: int  # the price, which is owed unless the answer is late
+    standby_micro: int = 0  # owed with it
+
+    @property
+    def total_micro(self) -> int:
+        return self.amount_micro + self.standby_micro
+
+    def at_least(self, least_micro: int) -> Bill:
+        """Add the standby charge to a complete answer. Without a receipt, the ledger never pays a whole escrow."""
+        if self.outcome not in (Outcome.COMPLETE, Outcome.UNSIGNED):
+            return self
+        payable_micro = least_micro if self.outcome is Outcome.COMPLETE else least_micro - 1
+        return self._replace(standby_micro=max(payable_micro - self.amount_micro, 0))
 
 
 def bill(

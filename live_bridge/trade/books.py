@@ -359,9 +359,9 @@ class Books:
         query = "SELECT * FROM tab_trades WHERE ledger = ? AND payer = ? AND payee = ? AND day = ?"
         return [row[4:] for row in self._read(query, (ledger, *series[:3]))]
 
-    def stage_standby(self, accounts: Mapping[tuple[str, bool], float]) -> None:
-        """Store accounts of the standby charge with the next write, so that a payment and its account change together."""
-        self._keep(tuple(("REPLACE INTO standby_accounts VALUES (?, ?, ?)", (*key, due)) for key, due in accounts.items()))
+    def stage_standby(self, accounts: Iterable[tuple[str, bool, float]]) -> None:
+        """Store `standby_accounts` with the next write, so that a payment and its account change together."""
+        self._keep(tuple(("REPLACE INTO standby_accounts VALUES (?, ?, ?)", account) for account in accounts))
 
     def stage_standby_charge(self, day: str, model: str, peer: str, micro: int, *, is_sale: bool) -> None:
         """Likewise, store the part of a payment that exceeds the request's price."""

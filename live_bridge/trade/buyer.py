@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
@@ -19,6 +20,7 @@ from live_bridge.trade.books import Books, OpenEscrow
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.counts import Overcounts
 from live_bridge.trade.settler import Settler
+from live_bridge.trade.standby import Charge, StandbyAccounts
 from wwwserve.market.market_config import MICRO, MarketConfig
 from wwwserve.market.payment import Rates
 
@@ -38,11 +40,14 @@ class Buyer:
         self._wallet = wallet
         self._left_over = books.unsettled()  # by an earlier run
         self.cashier: Cashier | None = None  # in an invite-only network
+        self.standby: StandbyAccounts | None = None  # under that term
 
     def open_books(self, data_dir: Path) -> None:
         """See Books.attach. No purchase may have begun."""
         self.books.attach(data_dir)
         self._left_over = self.books.unsettled()
+        if self.standby:
+            self.standby.load()
 
     @cached_property
     def settler(self) -> Settler:
@@ -97,6 +102,14 @@ class Buyer:
             return float("inf")
         return max(round(self.limits.budget_per_day * MICRO) - self.books.spent_today_micro() + self.books.held_today_micro(), 0)
 
+    def agree_to_standby(self, host: str, claimed_micro: int) -> Charge | None:
+        """What does not fit the budget stays due, so that the charge gets no request refused."""
+        if self.standby is None:
+            return None
+        budget = self.limits.budget_per_day
+        max_micro = math.inf if budget is None else round(budget * MICRO) - self.books.spent_today_micro()
+        return self.standby.agree(host, claimed_micro, max_micro)
+
     def fits_budget_later(self, ask: Ask) -> bool:
         """Return whether at most open escrows keep an ask from fitting the budget."""
         return ask.max_micro <= self._budget_left_micro()
@@ -131,6 +144,9 @@ class Buyer:
         if text not in self._warnings and len(self._warnings) < _MAX_WARNINGS:
             self._warnings.add(text)
             _LOG.warning("%s", text)
+
+    def day_of(self, held: Escrow) -> str:
+        return self._wallet().ledger.genesis.day(held.receipt.at_us)
 
     async def hold(self, payee: str, amount_micro: int, purpose: str, request: str) -> Escrow | str:
         """Hold credit in escrow, or return why not. It counts first, so concurrent requests cannot exceed the budget."""

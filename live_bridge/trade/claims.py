@@ -14,6 +14,10 @@ TAB_FULL = "full"
 
 
 class Claim(Protocol):
+    @property
+    def day(self) -> str:
+        """The day for which a statement counts it."""
+
     def now_us(self) -> int:
         """Return market microseconds on the clock that decides whether the answer is late."""
 
@@ -28,6 +32,10 @@ class EscrowClaim:
     books: Books | None
     hold_id: str
     held_us: int
+
+    @property
+    def day(self) -> str:
+        return self.ledger.genesis.day(self.held_us)
 
     def now_us(self) -> int:
         return max(self.ledger.now_us(), self.held_us)  # the former lags by the delay of the network
@@ -46,6 +54,10 @@ class VoucherClaim:
     cashier: Cashier
     tab: Tab
     max_micro: int
+
+    @property
+    def day(self) -> str:
+        return self.tab.series.day
 
     def now_us(self) -> int:
         return round(self.cashier.now() * MICROSECONDS)

@@ -18,6 +18,10 @@ Spawn = Callable[[Awaitable[object]], None]
 
 
 class Payment(Protocol):
+    @property
+    def day(self) -> str:
+        """The day for which a statement counts it."""
+
     def proof(self) -> dict[str, object]:
         """Return what the seller gets with the work, which is being sent."""
 
@@ -36,6 +40,10 @@ class EscrowPayment:
     buyer: Buyer
     spawn: Spawn
     escrow: Escrow
+
+    @property
+    def day(self) -> str:
+        return self.buyer.day_of(self.escrow)
 
     def proof(self) -> dict[str, object]:
         return escrow_proof(self.escrow)
@@ -62,6 +70,10 @@ class VoucherPayment:
     reserved_micro: int
     allowed_s: float  # market s from sending the work to its deadline
     _due_s: float = math.inf
+
+    @property
+    def day(self) -> str:
+        return self.tab.series.day
 
     def proof(self) -> dict[str, object]:
         self._due_s = self.cashier.now() + self.allowed_s

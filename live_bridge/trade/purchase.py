@@ -17,6 +17,7 @@ from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import TokenMeter
 from live_bridge.trade.payments import EscrowPayment, Payment, Spawn, secure_payment
+from live_bridge.trade.standby import FIELD, Charge, read_micro
 from wwwserve.market.market_config import MICRO
 
 
@@ -57,7 +58,9 @@ class Purchase:
         self._buyer = buyer
         self._spawn = spawn
         self._answer: SellersAnswer | None = None  # while it runs
-        self._owed_micro = 0
+        self._owed_micro = 0  # for the price
+        self._claimed_micro = 0  # by the seller, as its standby charge
+        self._charge: Charge | None = None
 
     @property
     def escrow(self) -> Escrow | None:
@@ -68,21 +71,27 @@ class Purchase:
         """Note the terms on which the seller has accepted the work."""
         self.starts_engine = reply.get("starts") is True
         self._tab_terms = reply.get("tab")
+        self._claimed_micro = read_micro(reply.get(FIELD))
         if offer.get("has_deadline", True):
             self._allowed_s = offer["remaining_s"]
 
+    @property
+    def _least_micro(self) -> int:
+        return self._charge.least_micro if self._charge else 0
+
     def proof(self) -> dict[str, object]:
-        return self._payment.proof() if self._payment else {}
+        proof = self._payment.proof() if self._payment else {}
+        return proof | {FIELD: self._least_micro} if self._least_micro else proof
 
     def _is_late(self, answer: SellersAnswer, tokens: int) -> bool:
         return self._payment is not None and self._payment.is_late(answer.deadline, tokens)
 
     async def hold(self, request: str) -> bool:
-        """Set the ask's maximum aside; return whether the work may be sent."""
+        """Set the ask's maximum aside, or the standby charge if that is more; return whether the work may be sent."""
         if self.state is PurchaseState.QUOTED and self.ask.max_micro:
-            held = await secure_payment(
-                self._buyer, self._spawn, self.seller, self.ask.max_micro, request, self._tab_terms, self._allowed_s
-            )
+            self._charge = self._buyer.agree_to_standby(self.seller, self._claimed_micro)
+            max_micro = max(self.ask.max_micro, self._least_micro)
+            held = await secure_payment(self._buyer, self._spawn, self.seller, max_micro, request, self._tab_terms, self._allowed_s)
             if isinstance(held, str):
                 self.rejection = held if held in (OVER_BUDGET, NO_CREDIT) else ""
                 self.lacks_ledger = held == LEDGER_AWAY
@@ -99,12 +108,14 @@ class Purchase:
         self.state = PurchaseState.RUNNING
         self._answer = answer
 
-    def cost_micro(self) -> int:
+    def cost_micro(self, *, with_standby: bool = False) -> int:
         """Return what is owed; for a running purchase, what would be if its answer were complete now."""
         if self._answer is None:
             return self._owed_micro
         due, tokens = self._bill(self._answer, SUCCESS)
-        return 0 if self._is_late(self._answer, tokens) else due.amount_micro
+        if self._is_late(self._answer, tokens):
+            return 0
+        return due.total_micro if with_standby else due.amount_micro
 
     def settle(self, result: str = FAILED_BEFORE_OUTPUT, *, is_in_duel: bool = False) -> None:
         """Record the bill, pay it in the background, and release the rest. Only the first call counts."""
@@ -113,6 +124,8 @@ class Purchase:
         self.state = PurchaseState.SETTLED
         answer = self._answer
         self._answer = None
+        if self._charge:
+            self._charge.release()
         if answer is None or not (answer.deadline or self.starts_engine):  # the seller has not confirmed the work
             self._release()
             return
@@ -121,13 +134,16 @@ class Purchase:
             self._release()
             return
         buyer = self._buyer
-        amount_micro = self.ask.max_micro if is_in_duel else due.amount_micro  # as the ledger requires of a duel
-        self._owed_micro = 0 if self._is_late(answer, tokens) else amount_micro
+        amount_micro = self.ask.max_micro if is_in_duel else due.total_micro  # as the ledger requires of a duel
+        is_late = self._is_late(answer, tokens)
+        self._owed_micro = 0 if is_late else amount_micro - due.standby_micro
         if not amount_micro and buyer.has_statement:
             buyer.books.record_free_trade(self.model, self.seller, due.reported, is_sale=False)
         if self._payment:
             is_verified = answer.meter is None or self._review_counts(answer.meter, due.usage)
             receipt = answer.delivery if due.outcome is Outcome.COMPLETE else None
+            if self._charge:
+                self._charge.book(due, self._payment.day, self.model, is_late=is_late)
             self._payment.pay(Trade(self.model, due.reported, amount_micro, is_verified), tokens, receipt, answer.deadline)
 
     def _release(self) -> None:
@@ -147,7 +163,7 @@ class Purchase:
         if meter and (due.usage.prompt < progress.prompt or due.usage.output + TOLERANCE < tokens):
             self.is_disputed = True
             tokens = due.usage.output
-        return due, tokens
+        return due.at_least(self._least_micro), tokens
 
     def _review_counts(self, meter: TokenMeter, usage: Usage) -> bool:
         """Compare the billed tokens with those of other sellers; return whether a tokenizer confirms them, and warn if not."""
@@ -208,9 +224,13 @@ class Order:
 
     @property
     def billed_micro(self) -> int:
+        """The price, which the scheduler goes by."""
         return self._earlier_micro + sum(purchase.cost_micro() for purchase in self.purchases.values())
+
+    def _cost(self) -> float:
+        return (self._earlier_micro + sum(one.cost_micro(with_standby=True) for one in self.purchases.values())) / MICRO
 
     @property
     def cost(self) -> Callable[[], float] | None:
         is_priced = any(one.state is PurchaseState.RUNNING and one.ask.signature for one in self.purchases.values())
-        return (lambda: self.billed_micro / MICRO) if is_priced else None
+        return self._cost if is_priced else None

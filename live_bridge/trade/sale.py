@@ -2,6 +2,7 @@
 
 import asyncio
 import heapq
+import math
 import time
 from collections.abc import Callable
 from enum import Enum, auto
@@ -16,6 +17,7 @@ from live_bridge.trade.books import Books, Trade
 from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.claims import TAB_FULL, Claim, EscrowClaim, VoucherClaim
+from live_bridge.trade.standby import FIELD, SPARE_SHARE, Charge, StandbyAccounts, read_micro
 from wwwserve.market.market_config import MICRO
 
 HOLD_LEFT_S = 10.0
@@ -50,6 +52,7 @@ class Sale:
         self.hold_id = offer.id  # unless it has an escrow
         self.held_us = 0
         self.claim: Claim | None = None  # free work has none
+        self.charge: Charge | None = None
         self.until_us = NEVER_US
         self.starts_engine = False
         self._ledger = ledger
@@ -58,6 +61,15 @@ class Sale:
         self._model = ""
         self._bounds: Bounds | None = None  # once it runs
         self._billed_micro = 0
+
+    @property
+    def least_micro(self) -> int:
+        return self.charge.least_micro if self.charge else 0
+
+    @property
+    def max_micro(self) -> int:
+        """What the buyer sets aside."""
+        return max(self.ask.max_micro, self.least_micro)
 
     def would_be_underpaid(self, bounds: Bounds) -> bool:
         """Return whether the prompt has more tokens than the ask covers."""
@@ -89,27 +101,34 @@ class Sale:
         return isinstance(self.claim, EscrowClaim)
 
     def _late_fee_micro(self) -> int:
-        if isinstance(self.claim, EscrowClaim) and self.ask.max_micro > self._max_fee_base_micro:
-            return 0
-        return min(self.ask.max_micro, self._max_fee_base_micro) * self._ledger.genesis.late_fee_per_mille // 1000
+        if isinstance(self.claim, EscrowClaim):
+            base_micro = self.max_micro if self.max_micro <= self._max_fee_base_micro else 0
+        else:
+            base_micro = min(self.ask.max_micro, self._max_fee_base_micro)
+        return base_micro * self._ledger.genesis.late_fee_per_mille // 1000
 
     def settle(self, result: str = FAILED_BEFORE_OUTPUT, progress: Progress | None = None) -> int:
-        """Record and return what the buyer owes, in micro-credits. Only the first call counts."""
+        """Record what the buyer owes, and return the price in micro-credits. Only the first call counts."""
         was_running = self.state is SaleState.RUNNING
         if self.claim and self.state is not SaleState.SETTLED:
             self.claim.close()
+        if self.charge:
+            self.charge.release()
         self.state = SaleState.SETTLED
         if not (was_running and progress and self._bounds and self._books):
             return self._billed_micro
-        due = bill(self.ask, self._bounds, result, progress, starts_engine=self.starts_engine)
+        due = bill(self.ask, self._bounds, result, progress, starts_engine=self.starts_engine).at_least(self.least_micro)
+        is_late = misses_deadline(self.until_us, self.offer.forecast_tokens, progress.output, self._now_us())
         fee_micro = 0
-        if not misses_deadline(self.until_us, self.offer.forecast_tokens, progress.output, self._now_us()):
+        if not is_late:
             self._billed_micro = due.amount_micro
         elif due.outcome is Outcome.COMPLETE:
             fee_micro = self._late_fee_micro()
             self._books.turnover.late_fees -= fee_micro / MICRO
         if self.claim:
-            self.claim.bill(Trade(self._model, due.reported, self._billed_micro), fee_micro)
+            if self.charge:
+                self.charge.book(due, self.claim.day, self._model, is_late=is_late)
+            self.claim.bill(Trade(self._model, due.reported, 0 if is_late else due.total_micro), fee_micro)
         if not due.amount_micro and due.outcome is not Outcome.NO_ANSWER:
             self._books.record_free_trade(self._model, self.buyer, due.reported, is_sale=True)
         return self._billed_micro
@@ -150,15 +169,22 @@ class Sales:
 
     def unbilled_micro(self) -> int:
         """Return the most that reserved and running sales can earn."""
-        return sum(sale.ask.max_micro for sale in self._sales if sale.state is not SaleState.SETTLED)
+        return sum(sale.max_micro for sale in self._sales if sale.state is not SaleState.SETTLED)
 
     def reserve(self, sale: Sale, wait_s: float) -> None:
         self._sales.add(sale)
         self._reserved[sale.offer.id] = sale, asyncio.get_running_loop().call_later(wait_s, self.cancel, sale.offer.id)
 
+    def standby_terms(self, sale: Sale, accounts: StandbyAccounts, *, has_fixed_price: bool) -> dict[str, object]:
+        """Return the part of an acceptance that names the standby charge. What would not fit the buyer's tab stays due."""
+        room_micro = self._cashier.room_micro(sale.buyer) if self._cashier else 0
+        max_micro = SPARE_SHARE * room_micro if sale.ask.max_micro <= room_micro else math.inf
+        sale.charge = accounts.claim(sale.buyer, 0 if has_fixed_price else max_micro)
+        return {FIELD: sale.least_micro} if sale.least_micro else {}
+
     def payment_terms(self, sale: Sale, pays_by: object) -> dict[str, object]:
         """Return the part of an acceptance that offers a tab, with its latest voucher; empty if the buyer needs an escrow."""
-        cashier, max_micro = self._cashier, sale.ask.max_micro
+        cashier, max_micro = self._cashier, sale.max_micro
         if not (cashier and max_micro and isinstance(pays_by, list) and "voucher" in pays_by):
             return {}
         if tab := cashier.grant(sale.buyer, max_micro):
@@ -177,6 +203,8 @@ class Sales:
 
     def claim(self, sale: Sale, proof: object) -> str:
         """End a reservation with the proof of its payment. If that does not pay for it, cancel it and return the reason."""
+        if sale.charge and isinstance(proof, dict):
+            sale.charge.least_micro = min(read_micro(proof.pop(FIELD, 0)), sale.least_micro)
         is_free = sale.purpose == "work" and not sale.ask.max_micro
         is_on_tab = isinstance(sale.claim, VoucherClaim) and proof == {"tab": sale.claim.tab.series.day}
         if not (is_free or is_on_tab) and (reason := self._use_escrow(sale, proof)):
@@ -196,8 +224,8 @@ class Sales:
             return verified
         hold, held_us = verified
         sale.use_escrow(hold.hold_id, held_us)
-        if hold.amount_micro != sale.ask.max_micro:  # a larger escrow would raise the fee for a late answer
-            return f"{hold.amount_micro} micro-credits are set aside, the price is {sale.ask.max_micro}"
+        if hold.amount_micro != sale.max_micro:  # a larger escrow would raise the fee for a late answer
+            return f"{hold.amount_micro} micro-credits are set aside, the price is {sale.max_micro}"
         lapses_us, now_us = sale.held_us + hold.ttl_us, self._ledger.now_us()
         if lapses_us < now_us + HOLD_LEFT_S * 1e6:
             return f"the hold lapses in {(lapses_us - now_us) / 1e6:g} s, it must last for {HOLD_LEFT_S:g} s"

@@ -23,6 +23,7 @@ from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.trade import statement
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.clearing import Clearing
+from live_bridge.trade.standby import StandbyAccounts
 from tests.live_bridge.fake_peers import RecordingWriter
 from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, person
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
@@ -124,8 +125,9 @@ class Traders:
         engine_client = engine_client_with(self._run_engine)
         self.receivable = 0.0
         cashier = self._cashier(node, self.sellers_books, self.wallets[1], BUYER)
+        self.sellers_standby = StandbyAccounts(node.runner, self.sellers_books)
         self.server = DelegationServer(
-            node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable, cashier
+            node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable, cashier, self.sellers_standby
         )
         self.start_buyer()
 
