@@ -21,6 +21,7 @@ from tests.live_bridge.trade.traders import (
 
 DUE = 3_000_000
 PRICES = [{"prompt": PROMPT_MICRO, "output": OUTPUT_MICRO}]
+pytestmark = pytest.mark.promise("M18")
 ways_to_pay = pytest.mark.parametrize("has_vouchers", [False, True], ids=["escrow", "voucher"])
 
 
