@@ -31,7 +31,7 @@ engine:
   name: null                                  # in metrics and commands; null = HOST:PORT
   replicas: []                                # URLs of further engines with the same settings, and no replica set: a short way to write `engines`
   aliases: []                                 # further names under which the node offers the engine's model
-  cost_per_hour: 1                            # while it is not released, in any currency; unless you set it, the price in dollars of a profile that you name
+  cost_per_hour: 1                            # what stopping the engine saves, in any currency; unless you set it, the price of a profile that you name, in dollars or in the currency of the other engines
   profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, a YAML file, or GPU:MODEL
   learn_profile: true                         # correct the profile by the requests that the engine serves, and keep it in data_dir
   stream_usage: final                         # token counts that the node asks for in a stream: final | continuous (in each event) | none
@@ -80,13 +80,13 @@ capacity:
 trade:
   price: []                                   # credits per million tokens that this node charges, such as [{model: NAME, prompt: 20, output: 80}]; an entry without model is for all others; empty = the policy sets them
   min_price: []                               # the least that the policy may ask, in the format of trade.price
-  max_price: []                               # the most that this node pays, in the format of trade.price; empty = the market's miss_price per request, unless only peers serve it and it has no deadline
+  max_price: []                               # the most that this node pays, in the format of trade.price; empty = the market's miss_price per request, plus a 400th of it per token
   budget_per_day: null                        # credits that this node may spend per day (UTC, wall clock); null = no limit
   max_owed: null                              # credits owed to this node at which it stops selling until a settlement; null = no limit
   max_uncleared: null                         # credits that one buyer may owe this node by voucher, beyond which it needs an escrow; 0 = escrows only; null = a fifth of that buyer's line
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed, which you must set by name to serve other hosts
-  default_max_tokens: 1024                    # limit that prices and API keys assume for a request that states none; it caps no forecast
+  default_max_tokens: 1024                    # limit that fixed prices and API keys assume for a request that states none; it caps no answer or forecast
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
   max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never
   stream_comments: true                       # false = blank lines replace a stream's comments, on which azure-ai-inference fails with `SSE event not supported`

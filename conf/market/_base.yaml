@@ -43,7 +43,7 @@ elastic: 0                    # 1 = engines cost money, and commit level 0 relea
 observation_version: 2        # version                           3 adds engine state, cost and goodput
 latency_cost: 0               # cost, in misses, of a latency as long as the objective
 payment: null                 # payment rule of market=open       null = the prices above, for the forecast tokens
-miss_price: 2                 # credits that a miss costs a buyer; caps a policy's ask for a request with a deadline
+miss_price: 2                 # credits that a miss costs a buyer; caps a simulated bill, and sets a node's default limit on prices
 wait_for_start: 0             # 1 = a request that has waited for its engine's start is not given up
 price_levels: null            # rising markups of the price head; null = 0.6, 1.1, 2, 3.6, 6.5
 markup_s: 70                  # s, time constant with which a markup follows its level; 0 = at once

@@ -8,7 +8,7 @@ payment: asks            # flat, per_token, cost_plus, second_price, asks, or pa
 price_priority: 0.5      # credits, where the price is flat
 price_default: 0.5       # credits
 price_flex: 0.5          # credits
-late_fee_per_mille: 100  # thousandths of the escrow, which covers the longest answer allowed
+late_fee_per_mille: 100  # thousandths of the longest answer's price, or of miss_price if that is lower
 initial_credit: 50_000   # credits: enough to buy a day's work
 initial_stake: 20        # credits
 collateral: 1            # credits staked for each place committed to others

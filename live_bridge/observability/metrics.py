@@ -44,7 +44,7 @@ KEPT = {
     "cheaper_here": "cheaper here",
     "over_budget": "over the budget",
     "above_max_price": "above the maximum price",
-    "above_miss_price": "costlier than a miss",
+    "above_miss_price": "above the default limit on prices",
     "max_owed": "peers await a settlement",
     "other_terms": "peers have other terms",
     "restricted_field": "restricted field",

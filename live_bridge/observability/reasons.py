@@ -48,7 +48,7 @@ REASONS = {
     "no_credit": Reason(LIMIT, "The node had too little credit to pay a peer.", "credit"),
     "over_budget": Reason(LIMIT, "A peer's price did not fit into the budget.", "trade.budget_per_day"),
     "above_max_price": Reason(LIMIT, "A peer asked more than the maximum price.", "trade.max_price"),
-    "above_miss_price": Reason(LIMIT, "A peer asked more than a miss would cost.", "market.miss_price"),
+    "above_miss_price": Reason(LIMIT, "A peer asked more than the default limit on prices.", "trade.max_price"),
     # forwarded
     "lowest_quote": Reason(QUOTE, "It went to the peer with the lowest total."),
     "next_quote": Reason(QUOTE, "An earlier offer failed, so it went to the peer with the next lowest total."),
