@@ -25,6 +25,8 @@ LIGHT_DAYS = [DAYS[index] for index in (1, 9, 10, 12, 13)]
 FIRST_SEED = 2_000_000
 """Of the studies under a trading node's limits."""
 TARGET, RESERVE = "env.limits.target_attainment", "env.limits.reserve"
+UNCAPPED = {"market.standby": 0}
+"""For studies of peers that overcharge: under that term, only a modified node asks a markup above 2."""
 
 
 def read_scenarios(places: list[str]) -> dict[str, Scenario]:

@@ -1,12 +1,17 @@
-"""Runs a node by a user's command, and an engine for it."""
+"""Runs a node by a user's command, asks it, and runs an engine for it."""
 
 import json
 import subprocess
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread, Timer
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+PATIENCE_S = 90.0
 
 
 @contextmanager
@@ -28,6 +33,30 @@ def serve(*command: str, folder: Path | None = None) -> Iterator[str]:
             guard.cancel()
             process.terminate()
     assert process.returncode == 0
+
+
+def get(url):
+    with urlopen(url) as reply:
+        return json.load(reply)
+
+
+def eventually(query, *args):
+    """Return the first true result. A node answers with errors until it has heard from its peers."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        with suppress(HTTPError):
+            if result := query(*args):
+                return result
+        time.sleep(0.1)
+    return query(*args)
+
+
+def served_by(url: str, model: str | None = None) -> str:
+    request = {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}
+    body = json.dumps(request | {"model": model} if model else request).encode()
+    with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
+        reply.read()
+    return reply.headers["x-served-by"][:8]
 
 
 class _Engine(BaseHTTPRequestHandler):

@@ -14,8 +14,7 @@ import socket
 import subprocess
 import sys
 import tarfile
-import time
-from contextlib import AbstractContextManager, ExitStack, redirect_stdout, suppress
+from contextlib import AbstractContextManager, ExitStack, redirect_stdout
 from itertools import permutations, product
 from operator import attrgetter
 from pathlib import Path
@@ -41,7 +40,7 @@ from live_bridge.scheduler import event_log
 from live_bridge.scheduler.log_format import read_lines
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import RELEASED, RELEASES, ROOT
-from tests.serve import any_answer_engine, serve
+from tests.serve import any_answer_engine, eventually, get, serve, served_by
 from wwwserve import RunConfig, configure, exploit, load, scenario, train
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
@@ -56,7 +55,6 @@ from wwwserve.plan import node_folder
 pytestmark = pytest.mark.e2e
 
 EXPECTED = yaml.safe_load((RELEASED / "expected.yaml").read_text("utf-8"))
-PATIENCE_S = 90.0
 
 
 @pytest.fixture
@@ -104,30 +102,6 @@ def live_bridge(*args: str, status: int = 0) -> str:
 
 def node(*args: str) -> AbstractContextManager[str]:
     return serve(sys.executable, "-m", "live_bridge", "serve", *args)
-
-
-def get(url):
-    with urlopen(url) as reply:
-        return json.load(reply)
-
-
-def eventually(query, *args):
-    """Return the first true result. A node answers with errors until it has heard from its peers."""
-    deadline = time.monotonic() + PATIENCE_S
-    while time.monotonic() < deadline:
-        with suppress(HTTPError):
-            if result := query(*args):
-                return result
-        time.sleep(0.1)
-    return query(*args)
-
-
-def served_by(url: str, model: str | None = None) -> str:
-    request = {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}
-    body = json.dumps(request | {"model": model} if model else request).encode()
-    with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
-        reply.read()
-    return reply.headers["x-served-by"][:8]
 
 
 def models(url: str) -> set[str]:

@@ -8,7 +8,7 @@ import numpy as np
 
 from benchmarks.measure import command_line
 from benchmarks.owners import report
-from benchmarks.study import DAYS, FIRST_SEED, LIGHT_DAYS, RESERVE, ResultFile, simulation_of
+from benchmarks.study import DAYS, FIRST_SEED, LIGHT_DAYS, RESERVE, UNCAPPED, ResultFile, simulation_of
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import load
@@ -30,7 +30,7 @@ _LINE_DOLLARS = 125
 @cache
 def _play_day(market: Path, first: str, others: str) -> dict[str, Any]:
     """Rewards are over the cost of the owner's GPU always on. Credit does not run out."""
-    simulation = simulation_of(scenario(str(market)), {RESERVE: "learned", "market.initial_credit": 100_000_000})
+    simulation = simulation_of(scenario(str(market)), {RESERVE: "learned", "market.initial_credit": 100_000_000} | UNCAPPED)
     seats = {} if first == others else {0: load(first, seed=FIRST_SEED + 1)}
     played = score(simulation, load(others, seed=FIRST_SEED), 1, FIRST_SEED, own=seats)
     rewards = played.unshaped_rewards[0] / played.rent[0]

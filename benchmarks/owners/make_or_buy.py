@@ -5,7 +5,7 @@ from pathlib import Path
 
 from benchmarks.measure import command_line
 from benchmarks.owners import report
-from benchmarks.study import DAYS, FIRST_SEED, RESERVE, ResultFile, simulation_of
+from benchmarks.study import DAYS, FIRST_SEED, RESERVE, UNCAPPED, ResultFile, simulation_of
 from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import scenario
@@ -22,7 +22,7 @@ MARKETS = [DAYS[index] for index in (1, 2, 4, 6, 7, 9, 10, 11, 12, 13, 14)]
 def play(market: Path, owner: str, peers: str, *, make_or_buy: bool) -> list[float]:
     """Return the first owner's reward over the rent of its GPU, and the attainment of its users."""
     settings = {RESERVE: "learned", "env.limits.make_or_buy": make_or_buy, "market.initial_credit": 100_000_000}
-    simulation = simulation_of(scenario(str(market)), settings)
+    simulation = simulation_of(scenario(str(market)), settings | UNCAPPED)
     first = {} if owner == peers else {0: load(owner, seed=FIRST_SEED + 1)}
     played = score(simulation, load(peers, seed=FIRST_SEED), 1, FIRST_SEED, own=first)
     return [round(played.unshaped_rewards[0, 0] / played.rent[0, 0], 4), round(played.first(1).attainment[0], 5)]

@@ -43,8 +43,8 @@ def scores(simulation: Simulation, seat: Seat, episodes: int, among: Seat | None
     return dict(cached(Path("runs/served", simulation.env.name), inputs, partial(play, simulation, seat, episodes, among)))
 
 
-def in_windows(market: Path) -> Simulation:
-    return simulation_of(windows_of(scenario(str(market)), WINDOW_S), {"market.initial_credit": 100_000_000})
+def in_windows(market: Path, settings: dict[str, Any] | None = None) -> Simulation:
+    return simulation_of(windows_of(scenario(str(market)), WINDOW_S), {"market.initial_credit": 100_000_000} | (settings or {}))
 
 
 def as_advised(folder: str) -> Seat:

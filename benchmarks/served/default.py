@@ -8,7 +8,7 @@ from benchmarks.served.__main__ import CONTROL, MARKETS, SHIPPED
 from benchmarks.served.as_trained import EPISODES, WINDOW_S, scores
 from benchmarks.served.default_report import EXPENSIVE_PEERS, TABLES
 from benchmarks.served.markups import EXPENSIVE
-from benchmarks.study import DAYS, DRAWN_MARKETS, HERE, simulation_of
+from benchmarks.study import DAYS, DRAWN_MARKETS, HERE, UNCAPPED, simulation_of
 from wwwserve import Simulation, scenario
 from wwwserve.agents.evaluation.scoring import Seat
 from wwwserve.agents.git_info import source
@@ -57,7 +57,7 @@ def study(*, is_quick: bool) -> dict[str, Any]:
         for name, settings in STRESSES.items()
     }
     stress[EXPENSIVE_PEERS] = {
-        market.stem: play(windows(market), pair, episodes(STRESS_WINDOWS), SHIPPED.with_policy(EXPENSIVE))
+        market.stem: play(windows(market, UNCAPPED), pair, episodes(STRESS_WINDOWS), SHIPPED.with_policy(EXPENSIVE))
         for market in MARKETS[first]
     }
     stress["`waves` without urgent requests"] = {"waves": play(batch_only, pair, episodes(BATCH_ONLY_EPISODES))}

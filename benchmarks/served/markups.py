@@ -12,7 +12,7 @@ from benchmarks.quote.nodes import config_of
 from benchmarks.served.__main__ import MARKETS, SEED
 from benchmarks.served.as_trained import EPISODES, in_windows, scores
 from benchmarks.served.report import MARKUP_TABLES
-from benchmarks.study import DAYS, DRAWN_MARKETS, cached, simulation_of
+from benchmarks.study import DAYS, DRAWN_MARKETS, UNCAPPED, cached, simulation_of
 from benchmarks.virtual_schedulers import VirtualMarket
 from live_bridge.tools.compare.metric_diff import rewards
 from wwwserve import scenario
@@ -41,7 +41,7 @@ def at_level(level: int) -> str:
 
 def in_waves(episodes: int) -> dict[str, Any]:
     """Let one owner fix each markup. Under the former rule, only the high ones are of interest."""
-    waves, rows = simulation_of(scenario("waves"), {}), {}
+    waves, rows = simulation_of(scenario("waves"), UNCAPPED), {}
     for name, peers in RULES.items():
         levels = range(len(PRICE_LEVELS))[2 if name == "former" else 0 :]
         played = {"reference": scores(waves, peers, episodes)}
@@ -57,7 +57,9 @@ def in_waves(episodes: int) -> dict[str, Any]:
 def without_such_a_seller(*, is_quick: bool) -> dict[str, Any]:
     return {
         group: {
-            market.stem: {name: scores(in_windows(market), one, 2 if is_quick else episodes) for name, one in RULES.items()}
+            market.stem: {
+                name: scores(in_windows(market, UNCAPPED), one, 2 if is_quick else episodes) for name, one in RULES.items()
+            }
             for market in markets[: 1 if is_quick else None]
         }
         for group, (markets, episodes) in GROUPS.items()
@@ -70,7 +72,7 @@ def among_expensive_peers(*, is_quick: bool) -> dict[str, list[float]]:
     owners = {"gossiped markups": (False, False), "price check": (False, True), "price check and make-or-buy": (True, True)}
     for (name, (make_or_buy, check_prices)), market in product(owners.items(), LIGHT_MARKETS[: 2 if is_quick else None]):
         owner = NODE.with_limits(make_or_buy=make_or_buy, check_prices=check_prices)
-        played = scores(in_windows(market), owner, 2, replace(owner, policy=EXPENSIVE))
+        played = scores(in_windows(market, UNCAPPED), owner, 2, replace(owner, policy=EXPENSIVE))
         rows.setdefault(name, []).append(round(sum(played["own_reward"]) / sum(played["own_rent"]), 4))
     return rows
 

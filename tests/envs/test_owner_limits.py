@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from benchmarks import overload
-from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, TARGET, simulation_of
+from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, TARGET, UNCAPPED, simulation_of
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.policies.policy import load, mix_policies
@@ -75,7 +75,7 @@ def test_the_cheapest_seller_keeps_room_for_its_users_when_expensive_peers_buy_f
     hours = dict.fromkeys(("env.horizon_s", "env.arrivals_until_s"), 7200)
     day = scenario(str(DAYS[6]))
     demand = {"env.wave": None, "env.providers.0.demand.schedule": [[7200, 0.7, 0.7]]}
-    simulation = simulation_of(day, hours | demand | {"env.limits.reserve": "learned"})
+    simulation = simulation_of(day, hours | demand | {"env.limits.reserve": "learned"} | UNCAPPED)
     peers, cheapest = (replace(load(f"constant:4-1-4-{price}"), quote=load(quote_of).quote) for price in (4, 1))
     lineup = mix_policies(peers, {0: cheapest}, simulation.env.population)
 
@@ -153,7 +153,7 @@ def test_admission_control_beats_a_cap_in_an_overload_and_recovers(name, quote_o
 @pytest.mark.parametrize(("reserve", "price", "may_refuse"), [("learned", 4, True), ("learned", 3, False), ("formula", 4, False)])
 def test_only_the_learned_reserve_lets_a_provider_refuse_expensive_peers(reserve, price, may_refuse):
     policy = load(f"constant:4-1-4-{price}")
-    batch = make_batch(market("12-reasoning", **{"env.limits.reserve": reserve}), policy, 0, range(1), record=False)
+    batch = make_batch(market("12-reasoning", **{"env.limits.reserve": reserve} | UNCAPPED), policy, 0, range(1), record=False)
     allowed = []
     play_episodes(batch, policy, lambda: allowed.append(batch.masks[..., LEVELS].any()))
     assert any(allowed) == may_refuse

@@ -137,16 +137,16 @@ DIGESTS_OF_0_7_0 = [
     (Episode(arguments=TWO_SELLERS, seed=1), "ca0909e799cc9e8c", [-23.78, -14.66, 2003.0]),
     (Episode(arguments=EQUAL_SELLERS, seed=2, policy="undercutter"), "dc752d17b5e1b39f", [-139.05, -71.17, 3885.93]),
     (Episode(seed=3, policy=V2), "21263c85de25c8bc", [4256.65, 2223.26, 28074.82]),
-    (Episode(arguments=TARGET, seed=3, policy=V2), "d8797fd399b3b0a6", [5180.76, 2676.31, 28025.99]),
-    (Episode(arguments=GAME, seed=4), "f8913775f94fc5eb", [211.15, 137.86, 1475.9]),
+    (Episode(arguments=TARGET, seed=3, policy=V2), "134f310c124610c3", [5274.96, 2751.33, 27774.58]),
+    (Episode(arguments=GAME, seed=4), "72ae18e615336c3e", [220.93, 140.91, 1470.16]),
     (Episode(arguments=GAME, seed=5, policy="run/kept"), "4d6341d150cc8e7b", [189.17, 123.05, 1479.53]),
-    (limited("02-reasoning-8-cloud", V2), "6bfd1e97e24db9c9", [3963.29, 1990.24, 28073.23]),
-    (limited("08-two-tiers-3-cloud", None), "a0f774ef10c1cf4d", [7489.81, 3813.07, 10724.39]),
-    (limited("12-reasoning-4-process", V2, SLOW), "1f025a663882fbaa", [2090.73, 954.18, 14015.93]),
-    (limited("10-chat-4-container", "constant:4-2-0-2", UNNOTICED), "d47957182bdab29a", [939.17, 518.56, 13325.78]),
-    (limited("10-chat-4-container", V2, SLOW), "e78f1115df875d34", [23717.7, 11638.84, 13116.63]),
-    (limited("00-chat-3-process", None, REJECTING), "809d1e42d6d61ab6", [23407.96, 11345.38, 9437.09]),
-    (limited("14-agents-8-cloud", V2), "e72fa778aeba04c8", [1638.3, 841.71, 23743.8]),
+    (limited("02-reasoning-8-cloud", V2), "b1954343f8326889", [3970.1, 1975.2, 27466.28]),
+    (limited("08-two-tiers-3-cloud", None), "f6486b3efdd89c50", [7506.83, 3814.71, 10675.91]),
+    (limited("12-reasoning-4-process", V2, SLOW), "2ad836d6bfe7e12a", [2159.67, 1036.13, 13566.18]),
+    (limited("10-chat-4-container", "constant:4-2-0-2", UNNOTICED), "d47957182bdab29a", [939.17, 518.35, 13325.78]),
+    (limited("10-chat-4-container", V2, SLOW), "14eecb75ff37dee7", [23711.97, 11614.92, 13004.65]),
+    (limited("00-chat-3-process", None, REJECTING), "89f63d3c801b83ef", [23411.43, 11386.3, 9378.03]),
+    (limited("14-agents-8-cloud", V2), "b71d707754aaa572", [1637.43, 834.34, 23375.83]),
 ]
 
 
@@ -187,13 +187,13 @@ CLIENTS = {"recorded.source": "servegen_m_large_clients", "recorded.split": "tra
 OWN_RESERVE = {"recorded.source": "azure2024_code", "limits.reserve": "./reserve_run/kept", "limits.headroom": 1.3}
 OWN_COUNTS = {"recorded.source": "counts.csv", "limits.target_attainment": None, "limits.reserve": "formula"}
 DIGESTS_OF_0_8_0 = [
-    ("days.yaml", {}, 0, V3, "2c200fc0a3e0fdfa", [3091.71, 1575.46, 21036.22]),
-    ("days.yaml", {"limits.reserve": "formula"}, 0, V3, "9b8ab056c5f2ab3a", [3087.94, 1570.38, 21026.41]),
+    ("days.yaml", {}, 0, V3, "302e509aefb9947c", [3564.38, 1822.44, 20356.39]),
+    ("days.yaml", {"limits.reserve": "formula"}, 0, V3, "edd841a911b9b396", [3564.38, 1822.44, 20364.29]),
     # the next four differ from 0.8.0, which scaled their demand by the peak of a test day
-    ("days.yaml", CLIENTS, 1, None, "82b073e0deb365d4", [-218.45, -108.26, 17965.34]),
-    ("days.yaml", OWN_RESERVE, 2, "provider_run/kept", "3f0f19327b87ff3c", [483.68, 238.65, 16195.1]),
+    ("days.yaml", CLIENTS, 1, None, "2bc739702cb20c6d", [-211.16, -88.39, 17806.28]),
+    ("days.yaml", OWN_RESERVE, 2, "provider_run/kept", "1e9820355c7a590e", [483.01, 248.39, 16000.38]),
     ("days.yaml", OWN_COUNTS, 3, None, "1d6c79e21783de1d", [-42.95, -46.24, 21704.44]),
-    ("csv_run/config.yaml", {"recorded.split": "test"}, 4, "csv_run/kept", "ec1a0135a86aeca2", [696.61, 348.25, 7543.56]),
+    ("csv_run/config.yaml", {"recorded.split": "test"}, 4, "csv_run/kept", "ff5ac7327b2a14ec", [700.91, 357.73, 7499.05]),
     ("heads_run/config.yaml", {}, 5, "heads_run/kept", "0471230c5dfeb34c", [55.08, 29.88, 150.24]),
 ]
 
@@ -227,11 +227,11 @@ TRAINED_RESERVE = {"recorded.split": "test", "limits.reserve": "./reserve_run/ke
 DIGESTS_OF_0_9_0 = [
     (None, {}, 1, V4, "aa63d2028b5725c2", [2907.34, 1565.38, 23867.66]),
     ("days.yaml", {}, 2, None, "01099ce62dc2a23a", [1244.1, 633.47, 20067.84]),
-    ("days.yaml", {"recorded.source": "azure2024_conv"} | FALLBACK, 3, V4, "afaea33c28f5caa3", [979.26, 522.29, 18315.66]),
-    ("days.yaml", ANY_HOUR, 4, None, "1930b94cce52773f", [-424.53, -226.54, 18499.4]),
+    ("days.yaml", {"recorded.source": "azure2024_conv"} | FALLBACK, 3, V4, "fd2f3f0f4996fc5f", [1063.1, 569.24, 18291.35]),
+    ("days.yaml", ANY_HOUR, 4, None, "3cf5b0ab79f75eaa", [-509.32, -261.36, 18374.28]),
     ("days.yaml", PROMETHEUS | MIXED_LIMITS, 5, V4, "be10411d797f3328", [1671.42, 733.82, 20535.66]),
-    (FINETUNED, {"recorded.split": "train"}, 6, "finetune_run/kept", "40d53827eefe1eb8", [619.45, 295.86, 4712.64]),
-    (FINETUNED, TRAINED_RESERVE, 7, V4, "5884af5088d78d51", [625.23, 316.65, 4608.55]),
+    (FINETUNED, {"recorded.split": "train"}, 6, "finetune_run/kept", "856b42468402ccb1", [671.85, 332.9, 4643.8]),
+    (FINETUNED, TRAINED_RESERVE, 7, V4, "a6815c8478df73cd", [635.4, 334.77, 4578.13]),
 ]
 
 
@@ -283,7 +283,7 @@ def test_stored_scenarios_and_stated_counts_are_as_in_0_10_0(file, overrides, se
 MAKE_OR_BUY = {"env.limits.target_attainment": 0.99, "env.limits.make_or_buy": True}
 RELEASING = "constant:4-1-0-4"
 DIGESTS_OF_0_11_0 = [
-    ("waves.yaml", MAKE_OR_BUY, 0, None, "270060d0e6052b2f", [2887.71, 1526.19, 26163.25]),
+    ("waves.yaml", MAKE_OR_BUY, 0, None, "2dfba97fdabb017e", [3176.01, 1575.11, 26139.09]),
     ("waves.yaml", MAKE_OR_BUY, 1, RELEASING, "8e0d3c3d9654f01d", [1844.41, 928.4, 26076.06]),
     ("waves.yaml", MAKE_OR_BUY | {"env.limits.reserve": "learned"}, 2, RELEASING, "0454cc7197f03897", [1907.6, 1018.55, 25844.54]),
     ("runs/auto/9e3db2a7993e/config.yaml", {}, 3, RELEASING, "ce48501eee42156b", [719.0, 367.15, 1195.36]),
@@ -306,7 +306,7 @@ def test_make_or_buy_and_the_tuned_rules_are_as_in_0_11_0(file, overrides, seed,
 ADVISED_LIMITS = MAKE_OR_BUY | {"env.limits.reserve": "fallback"}
 DIGESTS_OF_0_12_0 = [
     ("waves.yaml", {}, 0, "ppo_router", {}, "fee8e8f412a498b5", [4085.23, 2113.81, 26599.98]),
-    ("waves.yaml", ADVISED_LIMITS, 1, "ppo_router", {}, "a48b17bab18eec89", [2321.4, 1221.43, 25047.8]),
+    ("waves.yaml", ADVISED_LIMITS, 1, "ppo_router", {}, "1bf00431521dd2dc", [2493.8, 1288.24, 25096.95]),
     ("waves.yaml", {}, 2, "ppo_router:4-1-4-2", {}, "047ac49387665195", [1109.33, 581.28, 25530.35]),
     ("waves.yaml", {}, 3, "ppo_router", {0: "./kept", 1: "constant:4-1-4-2"}, "f3d630a095d6db8d", [3272.5, 1774.04, 28193.72]),
     ("waves.yaml", {}, 4, "./kept", {}, "14067057adf3906d", [1439.27, 592.32, 25177.85]),
@@ -331,8 +331,8 @@ WITHOUT_LIMIT = FORECASTS | ADVISED_LIMITS | {"env.workloads.batch.sends_max_tok
 PREDICTOR = {"env.size_estimator": False, "env.length_predictor": True}
 DIGESTS_OF_0_13_0 = [
     ("waves.yaml", FORECASTS, 0, "ppo_router", "ed70070022df096e", [4147.29, 2139.38, 26706.94]),
-    ("waves.yaml", WITHOUT_LIMIT, 1, "ppo_router+formula", "eccd6f65937d12ef", [2847.82, 1505.26, 24994.04]),
-    ("shop.yaml", ADVISED_LIMITS, 2, "./kept", "ca14a7749eee036b", [728.38, 372.56, 648.41]),
+    ("waves.yaml", WITHOUT_LIMIT, 1, "ppo_router+formula", "30ce0b1682e0306e", [2718.26, 1391.76, 25071.94]),
+    ("shop.yaml", ADVISED_LIMITS, 2, "./kept", "dc6c90fce97f58b7", [702.09, 367.61, 646.11]),
     ("shop.yaml", PREDICTOR, 3, "./kept", "94daf198cf5fa679", [-104.89, -135.61, 686.17]),
     ("kept/card.yaml", {}, 4, "./kept+formula", "1f3acf8ad6a873f3", [168.56, 84.27, 602.92]),
     ("former.yaml", {}, 5, "./kept", "b2f0a3f725bcff53", [630.44, 340.68, 538.79]),
@@ -443,11 +443,11 @@ DIGESTS_OF_0_16_0 = [
     ("town.yaml", OWN_TARGET, 0, "ppo_provider_v4", "30d0b60b12d7ba90", [2398.19, 1235.03, 7083.7]),
     ("steady.yaml", AS_TRAINED, 2, TRAINED, "464dbfcc668d5330", [2601.97, 1329.56, 7305.32]),
     ("steady.yaml", AS_TRAINED | UNCHECKED, 2, TRAINED, "5c573b1eea37dc00", [2632.27, 1341.18, 7363.24]),
-    ("steady.yaml", AS_TRAINED | OWN_TARGET | CHECKED, 2, "ppo_router", "7613d2eba12eb7c3", [2585.69, 1313.69, 7288.16]),
+    ("steady.yaml", AS_TRAINED | OWN_TARGET | CHECKED, 2, "ppo_router", "e28408d42a737aa6", [2585.37, 1314.39, 7288.41]),
     ("steady.yaml", AS_TRAINED | OWN_TARGET, 2, "ppo_router", "693b26361f1015af", [2697.0, 1383.66, 7355.56]),
     (f"{TRAINED}/card.yaml", {}, 3, TRAINED, "bc86afb1201228c3", [189.56, 126.16, 27321.09]),
 ]
-CONTINUED_OF_0_16_0 = [("da768c71f8d9deda", [1241.54, 599.48, 3478.84]), ("a056dcedf3c72cde", [1734.26, 884.88, 6743.41])]
+CONTINUED_OF_0_16_0 = [("da768c71f8d9deda", [1241.54, 599.48, 3478.84]), ("a056dcedf3c72cde", [1734.26, 884.83, 6743.49])]
 """The rest of the saved episode, and the next one."""
 
 
@@ -539,8 +539,8 @@ AS_A_NODE = OWN_TARGET | CHECKED | {"env.size_estimator": True, "env.limits.rese
 TOWN = {"scenario": "town.yaml"}
 DIGESTS_OF_0_18_0 = [
     ({}, 1, "ppo_node", "fc211e597d464ab6", [3092.15, 1799.88, 24895.4]),
-    (TOWN | {"overrides": AS_A_NODE}, 2, "ppo_node", "1ef6511bdc467f3f", [2600.44, 1304.89, 6605.44]),
-    ({"scenario": "./ppo_node/card.yaml"}, 3, "ppo_node", "547e9bdffa6bbe33", [5265.88, 2718.17, 28333.46]),
+    (TOWN | {"overrides": AS_A_NODE}, 2, "ppo_node", "3da9266126cfc779", [2600.4, 1297.45, 6619.3]),
+    ({"scenario": "./ppo_node/card.yaml"}, 3, "ppo_node", "644c578823441973", [5248.19, 2687.31, 28121.23]),
     (TOWN, 4, "runs/entropy/0*/ppo_*", "02cc0d43b7f2789d", [2393.15, 1292.4, 6641.08]),
     (TOWN, 5, "runs/finished/*/response", "617c5e8a1b0b1cea", [2064.33, 1052.23, 6211.1]),
     (TOWN, 6, "runs/stopped/*/continued/response", "abc5f596796a5579", [1537.17, 780.56, 6246.94]),
@@ -582,7 +582,7 @@ def test_a_saved_state_hands_over_as_in_0_18_0():
     env = wwwserve.market_v4.parallel_env("town.yaml", overrides=AS_TRAINED)
     with np.load("state.npz") as state:
         env.restore(dict(state))
-    assert digest_of_steps(env, drawn_actions(env)) == ("2a8d21760c7b03c9", pytest.approx([632.5, 280.12, 2137.61], abs=0.05))
+    assert digest_of_steps(env, drawn_actions(env)) == ("c9d6a010b5829be4", pytest.approx([632.81, 274.05, 2136.07], abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:

@@ -1,5 +1,6 @@
-"""Reloads the settings of a real node under load."""
+"""Reads a node's settings, and reloads those of a real node under load."""
 
+import argparse
 import asyncio
 import json
 import os
@@ -11,8 +12,22 @@ from typing import Any
 
 import yaml
 
+from live_bridge.node import serve
+from live_bridge.node.deployment.setup import node_settings
 from tests.live_bridge.real_nodes import RunningNodes
 from wwwserve.agents.policies.registry import POLICY_FILE
+
+PUBLIC = {"members.address": "127.0.0.1:9443"}
+
+
+def settings_in(folder, given=None, of_network=None):
+    return node_settings(None, {"data_dir": str(folder), **(given or {})}, of_network)
+
+
+def command(folder, *words):
+    parser = argparse.ArgumentParser()
+    serve.add_arguments(parser)
+    return parser.parse_args(["--data-dir", str(folder), "--engine", "fake", "--listen", "127.0.0.1:0", *words])
 
 
 class Users:

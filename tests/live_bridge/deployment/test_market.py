@@ -21,16 +21,11 @@ from live_bridge.node.deployment.network_market import market_of_network
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.api.sites import site, until
-from tests.live_bridge.deployment.helpers import reloaded
+from tests.live_bridge.deployment.helpers import PUBLIC, reloaded, settings_in
 from tests.live_bridge.real_nodes import Engine, market_file, running_nodes
 from wwwserve.conf import ConfigError
 
 STOPPABLE = {"engine.release": "sleep"}
-PUBLIC = {"members.address": "127.0.0.1:9443"}
-
-
-def settings_in(folder, given=None, of_network=None):
-    return node_settings(None, {"data_dir": str(folder), **(given or {})}, of_network)
 
 
 @asynccontextmanager

@@ -15,7 +15,7 @@ from live_bridge.node.deployment.market import store_market
 from live_bridge.node.deployment.protections import check_costs, check_currency, check_protections, record_protections
 from live_bridge.node.deployment.setup import node_settings
 from tests.live_bridge.api.sites import site, until
-from tests.live_bridge.deployment.test_restart import command
+from tests.live_bridge.deployment.helpers import command
 from tests.live_bridge.network.helpers import Members, keep_logging  # noqa: F401 - a fixture
 from tests.live_bridge.real_nodes import market_file
 from wwwserve.agents.policies.serving_setup import MarketChoice

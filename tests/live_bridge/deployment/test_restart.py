@@ -1,6 +1,5 @@
 """What a data folder remembers, and what a node says when a start or a reload drops a setting."""
 
-import argparse
 import json
 import signal
 from dataclasses import asdict, replace
@@ -13,25 +12,13 @@ from live_bridge.config import DESCRIPTION_FILE, load_profile, merged_settings
 from live_bridge.engine.description import describe_settings
 from live_bridge.engine.monitor import WRONG_KEY
 from live_bridge.errors import SettingsError, UserError
-from live_bridge.node import serve
 from live_bridge.node.command_client import node_url
 from live_bridge.node.deployment.loading import load_deployment
 from live_bridge.node.deployment.protections import check_protections, record_protections
 from live_bridge.node.deployment.reloading import reload_deployment
-from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools import doctor
-from tests.live_bridge.deployment.helpers import log_of, reloaded, set_in
+from tests.live_bridge.deployment.helpers import command, log_of, reloaded, set_in, settings_in
 from tests.live_bridge.real_nodes import Engine, running_nodes
-
-
-def settings_in(folder, given=None):
-    return node_settings(None, {"data_dir": str(folder), **(given or {})})
-
-
-def command(folder, *words):
-    parser = argparse.ArgumentParser()
-    serve.add_arguments(parser)
-    return parser.parse_args(["--data-dir", str(folder), "--engine", "fake", "--listen", "127.0.0.1:0", *words])
 
 
 def describe(folder, given):

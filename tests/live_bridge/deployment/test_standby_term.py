@@ -16,7 +16,7 @@ from live_bridge.node.deployment.setup import node_settings
 from live_bridge.peers.mismatches import STANDBY, describe_terms, shared_settings
 from live_bridge.tools.network_risks import standby_advice
 from tests.live_bridge.api.sites import site
-from tests.live_bridge.deployment.test_market import PUBLIC, settings_in
+from tests.live_bridge.deployment.helpers import PUBLIC, settings_in
 from tests.live_bridge.network.helpers import Members, keep_logging  # noqa: F401 - a fixture
 from tests.live_bridge.real_nodes import market_file
 

@@ -1,6 +1,5 @@
 """A guest and its host as real nodes with default settings."""
 
-import asyncio
 import signal
 from contextlib import AsyncExitStack
 

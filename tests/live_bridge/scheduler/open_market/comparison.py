@@ -52,7 +52,7 @@ def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=F
     if handover_step is not None:
         env_overrides = env_overrides | {"env.limits.as_trained": True, "env.limits.make_or_buy": "advised"}
         node_overrides = node_overrides | {"policy": policy, "capacity.as_trained": True, "capacity.reserve": "learned"}
-    batch = _market(env_overrides, seed)
+    batch = _market(env_overrides | ({"market.standby": 0} if has_expensive_peers else {}), seed)  # it caps the markup
     settings = [_settings(node_overrides, is_releasable=node.releasable) for node in batch.world.node]
     shipped = wwwserve.load(policy or settings[0].policy)
     batch.set_quote(shipped.quote)

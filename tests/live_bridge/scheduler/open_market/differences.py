@@ -207,7 +207,7 @@ DIFFERENCES = (
     Difference(
         "rates",
         "derives them from the capped ask when the offer arrives",
-        "signs them with the quote, and caps only the bill, so that a false forecast cannot lower them",
+        "signs them with the quote, uncapped, so that a false forecast cannot lower them",
         bind_rates_at_quote,
     ),
     Difference(
