@@ -341,6 +341,18 @@ class NetworkConnector:
     async def _refresh_rate(self) -> None:
         if not is_pool(self._terms):
             await self._parts.rate.refresh(self.wallet.ledger, is_reachable=self.network is None or self.network.is_keeper_linked)
+            if self.future_wallet.done():
+                self._watch_currency()
+
+    def _watch_currency(self) -> None:
+        """An amended rate can make the dollars of a profile wrong while the node runs."""
+        problem = ""
+        try:
+            check_currency(self._latest_settings, self._parts.fleet.credits_per_unit)
+        except UserError as error:
+            problem = f"{error}; the node sells nothing until then"
+        self.delegation_server.can_price = not problem
+        self._node.status.problems.show("currency", problem, check="credit")
 
     async def _update_credit(self) -> None:
         credit = self.network.credit if self.network else None

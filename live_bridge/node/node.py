@@ -312,10 +312,10 @@ class Node:
         self.completions.sizer.load(self._data_dir, self.identity)
         self._cleanup.push_async_callback(self.completions.sizer.save)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
-        self._uses = UseExchange(node.signer, self._peer_client, self._accountant.use)
+        self._uses = UseExchange(node.signer, self._peer_client, self._accountant.use, node.runner.view.is_member)
+        self.router.add_peer_route(USE, self._uses.answer)
         if network:
             network.guard(self.router)
-            self.router.add_peer_route(USE, self._uses.answer)
         elif self.settings.is_invite_only:
             from live_bridge.network.gate import refuse_strangers
 
@@ -539,7 +539,7 @@ class Node:
                 return await self.fleet.pause(engine, is_paused=action == "pause")
             case ["address"]:
                 return self.address
-            case ["use", list(members), str(since), str(until)] if self.connector.network:
+            case ["use", list(members), str(since), str(until)]:
                 return orjson.dumps(await self._uses.ask(members, since, until)).decode()
         return await self.connector.execute(command)
 

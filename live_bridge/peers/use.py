@@ -1,11 +1,11 @@
-"""Members of an invite-only network tell each other their use and GPU cost in a period, for `ledger settle`."""
+"""Members tell each other their use and GPU cost in a period, for `ledger settle`."""
 
 import asyncio
 import re
 import time
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import lru_cache
 
 import orjson
 from pydantic import ValidationError
@@ -20,24 +20,33 @@ from live_bridge.trade.tabs import Allowance
 USE = "/peer/v1/use"
 _PATIENCE_S = 5.0
 """Wall-clock seconds for a member's answer."""
+_MAX_ASKERS = 256
 _DAY = re.compile(r"(\d{4}-\d\d-\d\d)?", re.ASCII)
 
 
 class UseExchange:
-    def __init__(self, signer: MessageSigner, peer_client: PeerClient, own_use: Callable[[str, str], Awaitable[Use]]) -> None:
+    def __init__(
+        self,
+        signer: MessageSigner,
+        peer_client: PeerClient,
+        own_use: Callable[[str, str], Awaitable[Use]],
+        is_member: Callable[[str], bool],
+    ) -> None:
+        self._is_member = is_member
         self._signer = signer
         self._peer_client = peer_client
         self._own_use = own_use
-        self._allowances: defaultdict[str, Allowance] = defaultdict(lambda: Allowance(30, 1.0))  # by the member that asks
+        self._allowance = lru_cache(_MAX_ASKERS)(lambda _member: Allowance(30, 1.0))
 
     async def answer(self, message: SignedRequest, response: Response) -> None:
-        """The network's gate lets only members get here."""
         status, answer = await self._answer(message)
         body = orjson.dumps(answer)
         response.send(status, self._signer.reply(message, status, body), body)
 
     async def _answer(self, message: SignedRequest) -> tuple[int, object]:
-        if not self._allowances[message.sender].take(time.monotonic()):
+        if not self._is_member(message.sender):
+            return 403, {"error": "only a node with an account in this network's ledger may ask"}
+        if not self._allowance(message.sender).take(time.monotonic()):
             return 429, {"error": "a member may ask once a second; try again later"}
         match parse_json_or_none(message.body):
             case {"since": str(since), "until": str(until)} if _DAY.fullmatch(since) and _DAY.fullmatch(until):

@@ -93,12 +93,15 @@ class SchedulerView:
         world, node, index = self._scheduler.world, self._scheduler.node, self._scheduler.peers.index.get(peer)
         return index is not None and standby.applies(world.terms[0], node) and standby.takes_part(node, world.row[index])
 
-    def accrue_standby(self, accounts: Sequence[standby.Account], span_s: float) -> None:
-        """Advance the caller's accounts, which are in the order of `member_ids`."""
+    def accrue_standby(self, accounts: Sequence[standby.Account], span_s: float, *, is_running: bool) -> None:
+        """Advance the caller's accounts, which are in the order of `member_ids`. A node whose engine runs is no guest."""
         world, node = self._scheduler.world, self._scheduler.node
         if standby.applies(world.terms[0], node):
             scratch = allocate_records(CANDIDATE, len(accounts))
-            standby.accrue(node, world.terms[0], world.row, accounts, scratch, range(len(accounts)), SELF, span_s)
+            rows = [self.gossip_row(), *world.row[1:]]
+            if is_running:
+                rows[SELF].withdrawn = 0
+            standby.accrue(node, world.terms[0], rows, accounts, scratch, range(len(accounts)), SELF, span_s)
 
     # -- requests
 

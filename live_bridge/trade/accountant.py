@@ -85,6 +85,8 @@ class Accountant:
         """Add the trade and the engines' time since the last call."""
         if forecast := self._outage_forecast():
             forecast.update_rates()
+        if self._buyer.standby:
+            self._buyer.standby.pays_own_rent = any(engine.is_running for engine in self._fleet.engines)
         clock = self._node.runner.clock
         now = clock.now()
         span_s = min(now - self._counted_s, self._node.settings.tick_s + _MAX_STALL_S * clock.time_scale)

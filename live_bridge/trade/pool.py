@@ -38,7 +38,8 @@ def format_pool(labels: Mapping[str, str], purchases: Mapping[str, float], uses:
         if member not in tokens or len(tokens) < min(len(purchases), 2):
             return _UNKNOWN
         total = sum(amounts[one] for one in tokens)
-        return f"{amounts[member] / total:z.1%}" if float(format(total, ".4f")) > 0.0 else "-"
+        has_shares = round(total, 4) > 0.0 and min(amounts[one] for one in tokens) >= 0.0  # a seller may have made a profit
+        return f"{amounts[member] / total:.1%}" if has_shares else "-"
 
     rows = [["  member", "output_tokens", "share_of_use", "gpu_cost", "net_purchases", "outlay", "share_of_outlay"]]
     for member in sorted(purchases, key=labels.__getitem__):
@@ -48,7 +49,7 @@ def format_pool(labels: Mapping[str, str], purchases: Mapping[str, float], uses:
         rows.append([f"  {labels[member]}", *used, gpu_cost, format(purchases[member], spec), outlay, share(member, outlays)])
     lines = ["the pool, in currency; each member states its own tokens and GPU cost:", format_table(rows, text_columns=1)]
     if len(uses) < len(purchases):
-        lines.append("a member tells these only in an invite-only network, while both nodes run a release after 0.18.0")
+        lines.append("a member tells these only while both nodes run a release after 0.18.0")
     if len(tokens) < len(uses):
         lines.append("tokens are unknown for a period with days of 0.18.0 or earlier; choose a later --since")
     if len(tokens) < len(purchases):

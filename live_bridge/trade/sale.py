@@ -9,6 +9,7 @@ from enum import Enum, auto
 from weakref import WeakSet
 
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT
+from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.wallet import verify_escrow
 from live_bridge.trade.asks import Ask, Offer
@@ -70,6 +71,12 @@ class Sale:
     def max_micro(self) -> int:
         """What the buyer sets aside."""
         return max(self.ask.max_micro, self.least_micro)
+
+    @property
+    def likely_max_micro(self) -> int:
+        """The same, but few answers fill the whole context that an ask without `max_tokens` covers."""
+        is_unlimited = NO_LIMIT in self.offer.fields
+        return max(min(self.ask.max_micro, self._max_fee_base_micro), self.least_micro) if is_unlimited else self.max_micro
 
     def would_be_underpaid(self, bounds: Bounds) -> bool:
         """Return whether the prompt has more tokens than the ask covers."""
@@ -168,8 +175,8 @@ class Sales:
         self._sales: WeakSet[Sale] = WeakSet()  # also those that run
 
     def unbilled_micro(self) -> int:
-        """Return the most that reserved and running sales can earn."""
-        return sum(sale.max_micro for sale in self._sales if sale.state is not SaleState.SETTLED)
+        """Return what reserved and running sales may earn."""
+        return sum(sale.likely_max_micro for sale in self._sales if sale.state is not SaleState.SETTLED)
 
     def reserve(self, sale: Sale, wait_s: float) -> None:
         self._sales.add(sale)

@@ -25,6 +25,7 @@ from live_bridge.trade.asks import (
     token_price,
 )
 from live_bridge.trade.books import Books
+from live_bridge.trade.bounds import UNSEEN_TOKENS
 from wwwserve.market import payment
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.payment import Rates
@@ -74,7 +75,7 @@ class Seller:
         runner = self._runner
         output = offer.max_tokens
         if NO_LIMIT in offer.fields:
-            context = max(tokens or runner.view.max_context_tokens() for tokens in contexts.values())
+            context = max(tokens or max(runner.view.max_context_tokens(), UNSEEN_TOKENS) for tokens in contexts.values())
             output = max(context * coverage.choices, output)
         longest = Usage(coverage.max_prompt, 0, output)
         cached = min(price.cached_tokens, offer.prompt_tokens)

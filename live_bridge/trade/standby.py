@@ -51,6 +51,7 @@ class StandbyAccounts:
         self._accounts: defaultdict[str, standby.Account] = defaultdict(_new_account)
         self.held_micro: Counter[_Side] = Counter()  # by running requests
         self._accrued_s: float | None = None
+        self.pays_own_rent = False  # an engine runs, whatever the scheduler wants: its stop may have failed
 
     def load(self) -> None:
         """Continue with the stored accounts, once the books are open."""
@@ -73,7 +74,8 @@ class StandbyAccounts:
         span_s = 0.0 if self._accrued_s is None else min(now - self._accrued_s, _MAX_SPAN_S)
         self._accrued_s = now
         before = self._dues()
-        view.accrue_standby([self._accounts[one] if view.is_member(one) else _new_account() for one in view.member_ids()], span_s)
+        accounts = [self._accounts[one] if view.is_member(one) else _new_account() for one in view.member_ids()]
+        view.accrue_standby(accounts, span_s, is_running=self.pays_own_rent)
         changed = [(*side, due) for side, due in self._dues().items() if due != before.get(side, 0.0)]
         if changed and not self.books.is_failing:
             self.books.stage_standby(changed)

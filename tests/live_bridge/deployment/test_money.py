@@ -14,6 +14,7 @@ from live_bridge.node import serve
 from live_bridge.node.deployment.market import store_market
 from live_bridge.node.deployment.protections import check_costs, check_currency, check_protections, record_protections
 from live_bridge.node.deployment.setup import node_settings
+from live_bridge.trade.asks import Offer
 from tests.live_bridge.api.sites import site, until
 from tests.live_bridge.deployment.helpers import command
 from tests.live_bridge.network.helpers import Members, keep_logging  # noqa: F401 - a fixture
@@ -158,3 +159,14 @@ async def test_a_node_without_a_cost_joins_no_network_in_another_currency(tmp_pa
                 pass
         async with site(tmp_path / "second", market="open", join=[first.url], **COST):
             await until(first.node.runner.view.peers_alive)
+
+
+async def test_a_node_without_a_cost_stops_selling_while_an_amended_rate_is_of_another_currency(tmp_path):
+    async with site(tmp_path / "first", market="open") as first, site(tmp_path / "second", market="open", join=[first.url]) as one:
+        node, offer = one.node, Offer("r", 2, 10, 10, 60.0, 10, 10)
+        await until(node.connector.future_wallet.done)
+        for rate, refusal in (2.7, {"refusal": "other_terms"}), (400.0, {}):
+            node.fleet.credits_per_unit = rate
+            await node.connector._refresh_rate()
+            assert node.connector.delegation_server.refusal(first.node.identity.id, offer) == refusal
+            assert ("cost_per_hour: must be set" in node.node_status.problems.text_of("currency")) == bool(refusal)

@@ -28,7 +28,7 @@ async def release_all(node):
 
 
 @asynccontextmanager
-async def booking(folder, *machines, peers=(HOST,)):
+async def booking(folder, *machines, peers=(HOST,), standby=None):
     """Yield a node, and a function that returns the cost and the saving that it books per second from now on."""
 
     async def totals():
@@ -51,7 +51,7 @@ async def booking(folder, *machines, peers=(HOST,)):
             node.node.status.output_tokens = 0
             node.node.directory.records = list
             node.node.spawn.side_effect = asyncio.ensure_future
-            accountant = Accountant(node.node, node.fleet, Mock(books=books, cashier=None))
+            accountant = Accountant(node.node, node.fleet, Mock(books=books, cashier=None, standby=standby))
             yield node, rates
 
 
@@ -129,3 +129,14 @@ async def test_a_removed_engine_costs_until_it_has_drained_and_saves_nothing(tmp
         await user
         await asyncio.sleep(10.0)
         assert await rates() == [0, 0]
+
+
+@pytest.mark.parametrize("stop_fails", [False, True])
+@in_virtual_time
+async def test_an_engine_whose_stop_fails_still_costs_rent_and_so_owes_no_standby_charge(tmp_path, stop_fails):
+    machine, standby = Machine("a", cost_per_hour=RENT), Mock()
+    machine.stop_fails = stop_fails
+    async with booking(tmp_path, machine, standby=standby) as (node, rates):
+        node.decide(RELEASE)
+        await asyncio.sleep(5.0)
+        assert (await rates())[0] == standby.pays_own_rent == stop_fails

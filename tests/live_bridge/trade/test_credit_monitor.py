@@ -75,6 +75,13 @@ async def test_open_sales_count_towards_max_owed():
         assert pair.is_accepted
 
 
+async def test_the_whole_context_of_an_open_sale_does_not_fill_max_owed():
+    async with traders({}, {"trade.max_owed": 10}) as pair:
+        for _ in range(3):
+            await pair.offer(CHAT, question())
+            assert pair.is_accepted
+
+
 def test_the_alert_rules_use_metrics_that_a_node_exports():
     exported = NodeMetrics().render(GaugeValues(0, 0, 0, 0, {}, {"target": {"attainment": 0.9}})).decode()
     assert set(re.findall(r"wwwserve_\w+", (ROOT / "deploy/alerts.yaml").read_text())) <= set(re.findall(r"\w+", exported))

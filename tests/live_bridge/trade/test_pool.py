@@ -57,7 +57,7 @@ def test_shares_are_among_the_members_with_known_figures():
     ],
 )
 async def test_a_member_without_a_valid_answer_is_left_out(reply):
-    exchange = UseExchange(Mock(), Mock(call=AsyncMock(side_effect=[reply, (200, USE)])), AsyncMock())
+    exchange = UseExchange(Mock(), Mock(call=AsyncMock(side_effect=[reply, (200, USE)])), AsyncMock(), bool)
     assert await exchange.ask(["ann", "bob"], "", LAST_DAY) == {"bob": USE}
 
 
@@ -68,9 +68,10 @@ async def test_a_member_gets_answers_for_valid_periods_and_at_a_limited_rate(mon
         return response.send.call_args.args[0]
 
     monkeypatch.setattr("live_bridge.peers.use.time", Mock(monotonic=lambda: 0.0))
-    exchange = UseExchange(Mock(), Mock(), AsyncMock(return_value=Use(**USE)))
+    exchange = UseExchange(Mock(), Mock(), AsyncMock(return_value=Use(**USE)), lambda peer: peer != "stranger")
     assert [await status("ann") for _ in range(31)] == [200] * 30 + [429]
     assert [await status("bob", since) for since in ("2030-01-01", "May", 1)] == [200, 400, 400]
+    assert await status("stranger") == 403
 
 
 async def test_money_finds_the_exact_debt_of_a_past_period_and_a_gift_is_no_purchase(tmp_path):

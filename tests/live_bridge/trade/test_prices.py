@@ -155,6 +155,11 @@ def test_a_long_answer_without_a_deadline_is_priced_in_a_batch():
     assert node.handle(asked, 1.0)[0].job.token_costs.output < alone / 2
 
 
+def test_an_ask_covers_a_long_answer_where_the_engine_states_no_context():
+    ask = seller_with()[0].ask("ann", UNLIMITED, Coverage(max_prompt=1000), {"m": 0}, price_of(UNLIMITED))
+    assert ask.bill_micro(Usage(0, 0, 100_000)) == round(1e6 * (RATES.fixed + 100_000 * RATES.output))
+
+
 def test_an_owner_may_fix_a_price_below_its_cost():
     assert ask_of(seller_with(price=[TokenPrice(1, 1)])[0]).rates.output == 1e-6
 

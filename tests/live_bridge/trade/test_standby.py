@@ -1,11 +1,14 @@
 """How a guest pays the standby charge to its host, by escrow and by voucher."""
 
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 
+from live_bridge.scheduler import events as on
 from live_bridge.scheduler.view import SchedulerView
-from live_bridge.trade.standby import FIELD
+from live_bridge.trade.standby import FIELD, StandbyAccounts
+from tests.live_bridge.schedulers import ReserveNode, memory_books, runner_of
 from tests.live_bridge.trade.traders import (
     BILL,
     BUYER,
@@ -18,6 +21,7 @@ from tests.live_bridge.trade.traders import (
     rows_of,
     traders,
 )
+from wwwserve.market.membership import CHOSEN
 
 DUE = 3_000_000
 PRICES = [{"prompt": PROMPT_MICRO, "output": OUTPUT_MICRO}]
@@ -166,3 +170,17 @@ async def test_a_malformed_claim_counts_as_none(claim):
         pair.server._sales.standby_terms = lambda *_, **__: {FIELD: claim}
         await buy(pair)
         assert await paid(pair) == BILL
+
+
+@pytest.mark.parametrize(("pays_own_rent", "owes"), [(False, True), (True, False)])
+async def test_a_released_node_accrues_a_charge_unless_its_engine_still_runs(pays_own_rent, owes):
+    node = ReserveNode()
+    node.tell(on.EngineConfigured(0, 0.001, True, 100.0, ["m"], market_cost_per_s=0.001))
+    assert not node.runs_after(300)
+    host = node.scheduler.world.row[node.scheduler.peers.index["ann"]]
+    host.rent, host.standing, node.scheduler.world.row[0].demand_tps[0] = 0.001, CHOSEN, 10.0
+    accounts = StandbyAccounts(runner_of(node.scheduler, Mock(now=Mock(side_effect=[0.0, 15.0]))), memory_books())
+    accounts.pays_own_rent = pays_own_rent
+    await accounts.accrue()
+    await accounts.accrue()
+    assert bool(accounts.report()["payable"]) == bool(accounts.books.standby_accounts()) == owes
