@@ -27,7 +27,7 @@ from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.stored.stored_defaults import unrecorded_defaults
 from wwwserve.atomic_io import write_results
 from wwwserve.conf import ConfigError
-from wwwserve.conf.compose import as_overrides, configure
+from wwwserve.conf.compose import as_overrides, configure, key_of
 from wwwserve.errors import warn_once
 from wwwserve.market.market_config import Range
 from wwwserve.market.quote_function import QuoteFunction
@@ -70,6 +70,13 @@ class Task:
     @cached_property
     def simulation(self) -> Settings:
         return configure(Settings, with_market(self.set), "evaluate")
+
+    def without_standby(self) -> Task:
+        """Return the task as 0.18.0 and earlier played it, unless it sets that term itself."""
+        if not self.simulation.market.standby or "market.standby" in map(key_of, self.set):
+            return self
+        off = "market.standby=0"
+        return replace(self, set=[*self.set, off], train=self.train and [*self.train, off])
 
 
 def settings_digest(simulation: Simulation, episodes: int, entrant: object) -> str:
@@ -193,12 +200,13 @@ def is_missing(path: Path, facts: Mapping[str, Any], task: Task, depends: object
     return not path.exists()
 
 
-def fingerprints(task: Task, entrant: object, *, is_trained: bool) -> dict[str, str]:
+def fingerprints(task: Task, entrant: object, *, is_trained: bool) -> dict[str, Any]:
     """Identify an entry's inputs, its market, and our source, which may change without effect on the result."""
     market = fingerprint(simulation_inputs(task.simulation), sources=())
     return {
         "fingerprint": fingerprint(market, entrant, list(named_contents(task.population)), sources=()),
         "market_fingerprint": market,
+        "standby": task.simulation.market.standby,
         "source_fingerprint": fingerprint(sources=TRAINING_SOURCES if is_trained else SOURCES),
     }
 

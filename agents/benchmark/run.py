@@ -8,7 +8,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cached_property, partial
 from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -115,9 +115,12 @@ class Settings:
     def folder(self) -> Path:
         return Path(self.output) / self.benchmark.name
 
-    @property
+    @cached_property
     def chosen_tasks(self) -> dict[str, Task]:
+        """A benchmark that an earlier release has begun keeps its terms."""
         tasks = self.benchmark.tasks
+        if any("standby" not in read_entry(path) for name in tasks for path in (self.folder / name).glob("*.json")):
+            tasks = {name: task.without_standby() for name, task in tasks.items()}
         return {name: replace(tasks[name], episodes=self.episodes or tasks[name].episodes) for name in self.tasks or tasks}
 
 
