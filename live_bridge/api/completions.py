@@ -16,6 +16,7 @@ from live_bridge.api.stored_responses import IdRecorder, RecordingWriter, Respon
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
+from live_bridge.engine.periodic import Round
 from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
@@ -44,6 +45,7 @@ from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.scheduler.events import RequestFinished
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.answer_lengths import SURVEY_S
 from wwwserve.market.deadlines import meets_token_objectives
 
 LOG = logging.getLogger(__name__)
@@ -95,6 +97,13 @@ class CompletionsHandler:
         self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
         self._settings = node.settings
         self.owners = ResponseOwners(Path(node.settings.data_dir))
+
+    def rounds(self) -> list[tuple[float, Round]]:
+        """Return the periodic tasks with their intervals in market seconds."""
+        return [(SURVEY_S, self.sizer.survey)]
+
+    async def close(self) -> None:
+        await self.sizer.save()
 
     def refuse_if_draining(self, response: Response) -> bool:
         if self._status.draining:

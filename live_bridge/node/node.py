@@ -67,7 +67,6 @@ from live_bridge.trade.live_statement import LiveStatement
 from live_bridge.trade.rate_follower import RateFollower
 from live_bridge.trade.statement import read_remote, read_store
 from wwwserve.conf import ConfigError
-from wwwserve.market.answer_lengths import SURVEY_S
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
@@ -310,7 +309,7 @@ class Node:
         self.node_status.show_trade(self._accountant.report)
         self.completions = CompletionsHandler(node, self.engine_client, self.delegation_client, self.models)
         self.completions.sizer.load(self._data_dir, self.identity)
-        self._cleanup.push_async_callback(self.completions.sizer.save)
+        self._cleanup.push_async_callback(self.completions.close)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
         self._uses = UseExchange(node.signer, self._peer_client, self._accountant.use, node.runner.view.is_member)
         self.router.add_peer_route(USE, self._uses.answer)
@@ -384,7 +383,7 @@ class Node:
             (self.settings.tick_s, self.fleet.tick),
             (self.settings.tick_s, self._accountant.count),
             (SAVE_S * self.clock.time_scale, self._accountant.save),
-            (SURVEY_S, self.completions.sizer.survey),
+            *self.completions.rounds(),
             (SAVE_S * self.clock.time_scale, self.completions.sizer.save),
             (self.settings.tick_s, self.node_status.sample),
             (self.gossip_s, self.connector.gossip),
