@@ -5,6 +5,9 @@ import logging
 import math
 import time
 from pathlib import Path
+from urllib.parse import parse_qsl
+
+import orjson
 
 from live_bridge.api.auth import ApiKey, retry_after
 from live_bridge.api.client_writer import ClientWriter
@@ -17,10 +20,11 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.engine.periodic import Round
+from live_bridge.errors import UserError
 from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.outcome import RequestOutcome, has_cost_no_work, is_own_fault
+from live_bridge.execution.outcome import RequestOutcome, has_cost_no_work, is_own_fault, is_served
 from live_bridge.execution.request import (
     ALL_USAGE,
     MOST_TOKENS,
@@ -37,13 +41,15 @@ from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.http.server import Response, log_ids, send_error
 from live_bridge.http.token_bucket import TokenBucket
-from live_bridge.http.types import Request
+from live_bridge.http.types import JSON, Request
 from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.reasons import REASONS
 from live_bridge.observability.status import FAILURES
+from live_bridge.observability.usage_store import COUNTS, SAVE_S, UsageError, UsageStore
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.scheduler.events import RequestFinished
+from live_bridge.trade.statement import period_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.answer_lengths import SURVEY_S
 from wwwserve.market.deadlines import meets_token_objectives
@@ -58,16 +64,24 @@ def _counted_prompt(job: InFlightRequest) -> int:
     return min(tokens, len(job.body) + TEMPLATE_TOKENS) if job.executor else tokens
 
 
-def _unused(job: InFlightRequest, outcome: str) -> int:
+def _charge(outcome: RequestOutcome, job: InFlightRequest) -> None:
+    """Note that a request was served, and with how many tokens."""
+    outcome.is_served = True
+    if job.path not in TOKENIZING:
+        outcome.prompt_tokens = _counted_prompt(job)
+        outcome.output_tokens = job.tokens or job.attempt.text_tokens
+
+
+def _unused(job: InFlightRequest, outcome: RequestOutcome) -> int:
     """Return how many of the tokens that a request has reserved it did not use."""
     facts = job.facts
-    if not job.executions or outcome not in {SUCCESS, INTERRUPTED, CANCELLED}:
+    if not outcome.is_served:
         return facts.prompt + facts.most
-    if outcome == CANCELLED and not facts.stream:  # nobody knows how much was computed
+    if outcome.result == CANCELLED and not facts.stream:  # nobody knows how much was computed
         return 0
     if facts.needs_store and not job.tokens:  # it runs in the background
         return 0
-    return facts.prompt + facts.most - _counted_prompt(job) - job.tokens
+    return facts.prompt + facts.most - outcome.prompt_tokens - outcome.output_tokens
 
 
 class CompletionsHandler:
@@ -97,22 +111,49 @@ class CompletionsHandler:
         self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
         self._settings = node.settings
         self.owners = ResponseOwners(Path(node.settings.data_dir))
+        self._usage = UsageStore(Path(node.settings.data_dir), node.status.problems)
+        self._has_refused_unanswered = False
 
     def rounds(self) -> list[tuple[float, Round]]:
         """Return the periodic tasks with their intervals in market seconds."""
-        return [(SURVEY_S, self.sizer.survey)]
+        return [(SURVEY_S, self.sizer.survey), (SAVE_S * self._runner.clock.time_scale, self._usage.save)]
 
     async def close(self) -> None:
+        await self._usage.save()
         await self.sizer.save()
 
-    def refuse_if_draining(self, response: Response) -> bool:
+    async def send_usage(self, request: Request, response: Response, key_name: str | None) -> None:
+        """Answer GET /usage with the rows of one key, or of all."""
+        query = dict(parse_qsl(request.query))
+        try:
+            found = await self._usage.read(*period_of(query.get("since"), query.get("until"), "query"), key_name)
+        except UsageError as error:
+            self._status.problems.record("usage_unreadable", str(error), check="disk")
+            text = str(error) if key_name is None else "the node cannot read its usage; its operator can run `live_bridge doctor`"
+            send_error(response, 503, text, "usage_unreadable")
+        except UserError as error:
+            send_error(response, 400, str(error), "invalid_period")
+        else:
+            self._status.problems.clear("usage_unreadable")
+            rows = [dict(zip(("key", "model", *COUNTS), (*names, *counts), strict=True)) for names, counts in sorted(found.items())]
+            response.send(200, JSON, orjson.dumps({"key": key_name, "rows": rows}))
+
+    def count_refusal(self, key_name: str) -> None:
+        """Count a request that the node has refused before it read the model."""
+        used = Usage(key_name, "", 0, 0, is_delegated=False, is_served=False)
+        self._metrics.key_request(used, REJECTED)
+        self._usage.add(used, REJECTED)
+
+    def refuse_if_draining(self, response: Response, user: ApiKey | None) -> bool:
         if self._status.draining:
+            self.count_refusal(user.name if user else "")
             send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
         return self._status.draining
 
     def refuse_unanswered(self) -> None:
         """At the end of a shutdown, send an error to each client whose answer has not begun, before its connection closes."""
         text = "this node has shut down before it could answer (limits.shutdown_grace_s); send the request again"
+        self._has_refused_unanswered = True
         for job in self._runner.jobs.values():
             if isinstance(job.sink, ClientWriter) and not job.answerer:
                 refuse(job, job.sink.response, 503, text, "draining", retry_after(1.0))
@@ -138,7 +179,7 @@ class CompletionsHandler:
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
         response.request_id = self._runner.next_id()
-        if self.refuse_if_draining(response):
+        if self.refuse_if_draining(response, user):
             return
         facts = None
         try:
@@ -301,7 +342,7 @@ class CompletionsHandler:
 
     def end_unscheduled(self, request: Request, response: Response, user: ApiKey | None, job: InFlightRequest) -> None:
         """End a request that has gone straight to an own engine."""
-        facts, result = job.facts, job.attempt.outcome
+        facts, result = job.facts, SUCCESS if job.attempt.is_served else job.attempt.outcome
         runs_model = job.path not in TOKENIZING
         if result in (REJECTED, FAILED_BEFORE_OUTPUT):
             error = best_error(job.attempts)
@@ -312,7 +353,8 @@ class CompletionsHandler:
             request, response, result, user.name if user else "", self._errors.model_name(facts), facts.tier, job
         )
         outcome.latency_s = self._runner.clock.now() - job.arrived_s
-        outcome.prompt_tokens = _counted_prompt(job) if job.executions else 0
+        if is_served(job, result):
+            _charge(outcome, job)
         outcome.unscheduled = "unscheduled"
         self._end(outcome)
 
@@ -351,8 +393,6 @@ class CompletionsHandler:
             )
         elif result == SUCCESS and job.order:
             self._delegation_client.refusals.learn(job)
-        if bucket:
-            bucket.give_back(_unused(job, result))
         if job.refused_fields:
             self._status.fields_refused(job.refused_fields)
         was_executed = result == SUCCESS or job.executions > 0
@@ -360,9 +400,13 @@ class CompletionsHandler:
             self._status.kept(self._why_kept(job))
         name = facts.model if job.only_at else self._errors.model_name(facts)
         self._learn_size(job, name)
-        prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
         key = user.name if user else ""
-        return RequestOutcome(request, response, result, key, name, facts.tier, job, latency_s, ttft_s, prompt_tokens, is_slow)
+        outcome = RequestOutcome(request, response, result, key, name, facts.tier, job, latency_s, ttft_s, is_slow=is_slow)
+        if is_served(job, result) and not (self._has_refused_unanswered and not job.answerer):
+            _charge(outcome, job)
+        if bucket:
+            bucket.give_back(_unused(job, outcome))
+        return outcome
 
     def _explain_end(self, event: RequestFinished, job: InFlightRequest, result: str) -> None:
         """Tell the scheduler whether a request without a whole answer is a miss, and how much of it is demand."""
@@ -403,21 +447,30 @@ class CompletionsHandler:
     def _count(self, outcome: RequestOutcome) -> None:
         job, result, latency_s, tier = outcome.job, outcome.result, outcome.latency_s, outcome.tier
         executor = job.executor if job else ""
-        tokens = job.tokens if job else 0
+        tokens = outcome.output_tokens
         is_at_fault = result != SUCCESS and is_own_fault(job, result)
         if outcome.unscheduled:
             self._status.arrived()
         self._status.ended(
             result, latency_s, tier, executor, outcome.model, tokens, is_slow=outcome.is_slow, is_own_fault=is_at_fault
         )
-        used = None
-        if job or outcome.response.status != 404:  # a request for an unknown model is no use of another one
-            used = Usage(outcome.key, outcome.model, outcome.prompt_tokens, tokens, executor not in ("", self._runner.me))
+        used = None if outcome.request.path in TOKENIZING else self._usage_of(outcome, executor)
         slo_s = 0.0 if outcome.is_slow else self._runner.config.slo_s[tier]
         stream = job is not None and job.facts.stream
-        self._metrics.request(
+        key_result = self._metrics.request(
             result, latency_s, outcome.ttft_s, slo_s, TIER_NAMES[tier], used, stream=stream, is_own_fault=is_at_fault
         )
+        if used:
+            self._usage.add(used, key_result)
+
+    def _usage_of(self, outcome: RequestOutcome, executor: str) -> Usage:
+        model = outcome.model
+        if outcome.job is None and outcome.response.status == 404:  # a request for an unknown model is no use of another one
+            model = ""
+        elif model not in self._models.own:
+            model = self._metrics.bounded_name(model)
+        is_delegated = executor not in ("", self._runner.me)
+        return Usage(outcome.key, model, outcome.prompt_tokens, outcome.output_tokens, is_delegated, outcome.is_served)
 
     def _learn_size(self, job: InFlightRequest, model: str) -> None:
         if counted := self.sizer.record(job):

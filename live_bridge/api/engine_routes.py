@@ -67,7 +67,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     if facts and handler.needs_scheduler(request.path, facts.model):
         await handler.answer(request, response, user)
         return
-    if handler.refuse_if_draining(response) or (user and await _refuse_foreign_ids(handler, request, response, user)):
+    if handler.refuse_if_draining(response, user) or (user and await _refuse_foreign_ids(handler, request, response, user)):
         return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0
@@ -114,6 +114,7 @@ async def _refuse_foreign_ids(handler: CompletionsHandler, request: Request, res
             await handler.owners.check(request, user, handler.engine_client)
     except BadRequestError as error:
         send_error(response, error.status, str(error), error.code)
+        handler.count_refusal(user.name)
         return True
     return False
 
@@ -149,6 +150,10 @@ async def _attempt(
                 async for chunk in reply:
                     if runs_model and has_aborted_choice(job.path, chunk):
                         raise AnswerAborted
+                    if runs_model:
+                        prompt_tokens, tokens = token_counts(chunk)
+                        attempt.prompt_tokens = max(attempt.prompt_tokens, prompt_tokens)
+                        attempt.tokens = max(attempt.tokens, tokens)
                     if recorder:
                         recorder.feed(chunk)
                     await response.write(chunk)

@@ -421,7 +421,8 @@ def _usage_alone(event: bytes) -> dict[str, Any]:
 def _prompt_tokens(usage: Any) -> int:
     """Return the tokens of the whole prompt: Anthropic's `input_tokens` leaves out those that a cache holds or stores."""
     names = "input_tokens", "cache_creation_input_tokens", "cache_read_input_tokens"
-    return _tokens(usage, "prompt_tokens") or sum(_tokens(usage, name) or 0 for name in names)
+    stated = _tokens(usage, "prompt_tokens") or sum(_tokens(usage, name) or 0 for name in names)
+    return stated or max((_tokens(usage, "total_tokens") or 0) - (_tokens(usage, "completion_tokens", "output_tokens") or 0), 0)
 
 
 def _cached_tokens(usage: Any) -> int | None:

@@ -1,11 +1,11 @@
-"""How a local user's request has ended. Metrics, status, /requests, span and log all derive from this one record.
+"""How a local user's request has ended. Metrics, usage, status, /requests, span and log all derive from this one record.
 
 docs/monitoring.md has the table of what each way to end counts as.
 """
 
 from dataclasses import dataclass
 
-from live_bridge.execution.attempt import INTERRUPTED, REJECTED
+from live_bridge.execution.attempt import CANCELLED, INTERRUPTED, REJECTED, SUCCESS
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
@@ -25,9 +25,18 @@ class RequestOutcome:
     job: InFlightRequest | None = None  # None if the node has not admitted it
     latency_s: float = 0.0  # market s
     ttft_s: float | None = None
+    is_served: bool = False  # in whole or in part
     prompt_tokens: int = 0  # that count as used
+    output_tokens: int = 0  # likewise
     is_slow: bool = False  # it has missed its TTFT or TPOT objective
     unscheduled: str = ""  # why it has not reached the scheduler; a key of observability/reasons.py, or a text
+
+
+def is_served(job: InFlightRequest, result: str) -> bool:
+    """Return whether a request has had its answer or a part of it, or was running when its client left."""
+    if result == CANCELLED:
+        return job.is_executing or any(one.is_answered for one in job.attempts)
+    return result in (SUCCESS, INTERRUPTED)
 
 
 def is_own_fault(job: InFlightRequest | None, result: str) -> bool:

@@ -9,6 +9,8 @@ from live_bridge.execution.request import BYTES_PER_TOKEN, ESCAPE_BYTES
 USAGE_BYTES = 1000
 """Maximum length of `usage` that is searched."""
 _PROMPT_TOKENS = re.compile(rb'"(?:prompt|input)_tokens"\s*:\s*([0-9]{1,9})\b')
+_TOTAL_TOKENS = re.compile(rb'"total_tokens"\s*:\s*([0-9]{1,9})\b')
+"""Some rerankers report nothing else."""
 _CACHED_TOKENS = re.compile(rb'"cache_(?:creation|read)_input_tokens"\s*:\s*([0-9]{1,9})\b')
 """Anthropic's API leaves these out of `input_tokens`."""
 _CACHE_HITS = re.compile(rb'"(?:cached|cache_read_input)_tokens"\s*:\s*([0-9]{1,9})\b')
@@ -47,7 +49,11 @@ def token_counts(body: bytes | bytearray) -> tuple[int, int]:
     prompt, answer = _PROMPT_TOKENS.search(body, start, start + USAGE_BYTES), USED_TOKENS.search(body, start, start + USAGE_BYTES)
     excludes_cached = prompt and prompt[0].startswith(b'"input')
     cached = sum(map(int, _CACHED_TOKENS.findall(body, start, start + USAGE_BYTES))) if excludes_cached else 0
-    return int(prompt[1]) + cached if prompt else 0, int(answer[1]) if answer else 0
+    prompt_tokens = int(prompt[1]) + cached if prompt else 0
+    output_tokens = int(answer[1]) if answer else 0
+    if not prompt_tokens and (total := _TOTAL_TOKENS.search(body, start, start + USAGE_BYTES)):
+        prompt_tokens = max(int(total[1]) - output_tokens, 0)
+    return prompt_tokens, output_tokens
 
 
 def _last_count(body: bytes | bytearray, key: bytes) -> int:

@@ -29,8 +29,9 @@ OUTCOMES = ("success", "rejected", "overloaded", "failed", "interrupted", "cance
 ABANDONED = frozenset({"rejected", "cancelled"})
 """Outcomes caused by the client: before the deadline, they count neither as attained nor as missed."""
 MOST_MODELS = 200
-"""Models that are counted by name; peers can announce any number."""
-KEY_RESULTS = ("attained", "missed", "abandoned")
+"""Models of peers that are counted by name; they can announce any number."""
+_MAX_NAME = 256
+KEY_RESULTS = ("attained", "missed", "abandoned", "rejected")
 CONTROLLERS = ("policy", "paper")
 CHOICES = ("power", "routing")
 CHOICE_RESULTS = ("followed", "masked", "overridden")
@@ -100,6 +101,7 @@ class Usage(NamedTuple):
     prompt_tokens: int
     completion_tokens: int
     is_delegated: bool
+    is_served: bool = True  # in whole or in part; otherwise it has no tokens
 
 
 class GaugeValues(NamedTuple):
@@ -236,15 +238,16 @@ class NodeMetrics:
             "Local clients' requests by whether they met the latency target; failures count as missed.",
             {"tier": TIER_NAMES, "result": ("attained", "missed")},
         )
-        self._models: set[str] = set()
+        self._models: set[str] = set()  # of peers
         self._key_requests = self._counter(
             "wwwserve_key_requests",
-            "Local clients' requests by name of the API key, model, result (abandoned: by the client) and provider.",
+            "Local clients' requests by name of the API key, model, result and provider. Abandoned: closed by the client; "
+            "rejected: invalid, or over the key's limit; missed: late or failed.",
             {"key": (), "model": (), "result": KEY_RESULTS, "provider": ("self", "peer")},
         )
         self._key_tokens = self._counter(
             "wwwserve_key_tokens",
-            "Tokens of these requests, as engines count them, or else estimated.",
+            "Tokens of the requests that were served, as engines count them, or else estimated.",
             {"key": (), "model": (), "type": ("prompt", "completion")},
         )
         self._latency = _Histogram(
@@ -407,8 +410,8 @@ class NodeMetrics:
         *,
         stream: bool = True,
         is_own_fault: bool = False,
-    ) -> None:
-        """Count a finished request of an own client.
+    ) -> str:
+        """Count a finished request of an own client; return its result, one of KEY_RESULTS.
 
         outcome     one of OUTCOMES
         latency_s   arrival to end
@@ -425,17 +428,24 @@ class NodeMetrics:
         if ttft_s is not None:
             self._ttft.observe(ttft_s, "true" if stream else "false")
         late = latency_s > slo_s
-        result = "abandoned"
+        result = "rejected" if is_own_fault or outcome == "rejected" else "abandoned"
         if not is_own_fault and (late or outcome not in ABANDONED):
             result = "missed" if late or outcome != "success" else "attained"
             self._slo[tier, result] += 1
         if usage is not None:
-            if len(self._models) < MOST_MODELS:
-                self._models.add(usage.model)
-            model = usage.model if usage.model in self._models else "other"
-            self._key_requests[usage.key, model, result, "peer" if usage.is_delegated else "self"] += 1
-            self._key_tokens[usage.key, model, "prompt"] += usage.prompt_tokens
-            self._key_tokens[usage.key, model, "completion"] += usage.completion_tokens
+            self.key_request(usage, result)
+        return result
+
+    def key_request(self, usage: Usage, result: str) -> None:
+        self._key_requests[usage.key, usage.model, result, "peer" if usage.is_delegated else "self"] += 1
+        self._key_tokens[usage.key, usage.model, "prompt"] += usage.prompt_tokens
+        self._key_tokens[usage.key, usage.model, "completion"] += usage.completion_tokens
+
+    def bounded_name(self, model: str) -> str:
+        """Return the name under which metrics and usage count a model that no own engine lists."""
+        if len(self._models) < MOST_MODELS and len(model) <= _MAX_NAME and model.isprintable():
+            self._models.add(model)
+        return model if model in self._models else "other"
 
     def request_without_objective(self, outcome: str) -> None:
         """Count a finished request for which no model runs."""

@@ -297,9 +297,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--by", default=",".join(KEYS), metavar="KEY,KEY", help="what to group by: day, month, model, peer (default: %(default)s)"
     )
     add_period_arguments(parser)
+    add_csv_arguments(parser)
+    control.add_node_arguments(parser)
+
+
+def add_csv_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--csv", action="store_true", help="print CSV instead of a table")
     parser.add_argument("--excel", action="store_true", help="print CSV with the byte order mark that Excel needs to read UTF-8")
-    control.add_node_arguments(parser)
 
 
 def add_period_arguments(parser: argparse.ArgumentParser) -> None:
@@ -307,24 +311,27 @@ def add_period_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--until", metavar="YYYY-MM[-DD]", help="the last day or month, which is included")
 
 
-def _parse_day(option: str, text: str, day_of_month: str) -> str:
+def _parse_day(place: str, text: str, day_of_month: str) -> str:
     """Return a bound that compares with ISO dates; a month gets `day_of_month`."""
     try:
         if re.fullmatch(r"\d{4}-\d\d", text):
             return date.fromisoformat(f"{text}-01").isoformat()[:8] + day_of_month
         return date.fromisoformat(text).isoformat()
     except ValueError:
-        raise UserError(
-            f"command line: {option} must be a day or a month, got {text!r}; write it as 2030-12-31 or 2030-12"
-        ) from None
+        raise UserError(f"{place} must be a day or a month, got {text[:100]!r}; write it as 2030-12-31 or 2030-12") from None
 
 
 def parse_period(args: argparse.Namespace) -> tuple[str, str]:
-    since = _parse_day("--since", args.since, "01") if args.since else ""
-    until = _parse_day("--until", args.until, "31") if args.until else LAST_DAY
-    if until < since:
-        raise UserError(f"command line: --until must not be before --since {args.since}, got {args.until}; swap them")
-    return since, until
+    return period_of(args.since, args.until, "command line", "--")
+
+
+def period_of(since: str | None, until: str | None, place: str, dashes: str = "") -> tuple[str, str]:
+    """Return the bounds of a period, which compare with ISO dates. `place` and `dashes` are for errors."""
+    first = _parse_day(f"{place}: {dashes}since", since, "01") if since else ""
+    last = _parse_day(f"{place}: {dashes}until", until, "31") if until else LAST_DAY
+    if last < first:
+        raise UserError(f"{place}: {dashes}until must not be before {dashes}since {since}, got {until}; swap them")
+    return first, last
 
 
 def node_folder(args: argparse.Namespace, settings: NodeSettings) -> Path:
@@ -344,12 +351,7 @@ def run(args: argparse.Namespace) -> int:
     settings = command_settings(args.config, args.data_dir)
     data_dir = node_folder(args, settings)
     with closing(Books(data_dir)) as books:
-        try:
-            statement = asyncio.run(_read(settings, data_dir, books, since, until))
-        except BooksError:
-            raise
-        except (OSError, ChainError) as error:
-            raise UserError(f"ledger: {error}; a statement needs the journal, including its archive") from None
+        statement = asyncio.run(read_statement(settings, data_dir, books, since, until))
         if args.csv or args.excel:
             _print_csv(statement, by, for_excel=args.excel)
             sys.stderr.writelines(statement.notes())
@@ -361,13 +363,18 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str, until: str) -> Statement:
+async def read_statement(settings: NodeSettings, data_dir: Path, books: Books, since: str, until: str) -> Statement:
     account = load(data_dir / "node.key").id
-    async with open_journal(settings, data_dir) as journal:
-        if account not in journal.view.accounts:
-            raise UserError(f"ledger: has no account {account[:8]}; start the node of {data_dir}, which opens it")
-        statement = Statement(account, journal.genesis, books, since, until)
-        await statement.read(journal.pages, journal.view, has_vouchers=journal.vouchers is not None)
+    try:
+        async with open_journal(settings, data_dir) as journal:
+            if account not in journal.view.accounts:
+                raise UserError(f"ledger: has no account {account[:8]}; start the node of {data_dir}, which opens it")
+            statement = Statement(account, journal.genesis, books, since, until)
+            await statement.read(journal.pages, journal.view, has_vouchers=journal.vouchers is not None)
+    except BooksError:
+        raise
+    except (OSError, ChainError) as error:
+        raise UserError(f"ledger: {error}; a statement needs the journal, including its archive") from None
     return statement
 
 
