@@ -8,11 +8,12 @@ import yaml
 from live_bridge import redaction, variables
 from live_bridge.config import DESCRIPTION_FILE, merged_settings
 from live_bridge.engine.description import describe_engine, describe_settings
+from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.stored_settings import command_settings, stored_overrides
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.cluster.cluster_config import _read_engines
 from live_bridge.variables import Variables, as_written
-from wwwserve.conf import ConfigError
+from wwwserve.conf import ConfigError, parse_value, read_yaml
 
 SECRET = "only-$$-for-the-node-" * 4
 
@@ -88,3 +89,38 @@ def test_a_file_of_engines_leaves_its_secrets_to_the_nodes(tmp_path):
     (tmp_path / "engines.yaml").write_text(yaml.safe_dump([entry]))
     [engine] = _read_engines(tmp_path / "engines.yaml")
     assert [engine[key] for key in entry] == ["http://127.0.0.1:8123", "l4_qwen3_8b", ["env", "${KEY}"]]
+
+
+WORDS = "3.10 0123456 2222:22 1e3 1_000 0x1F +1 .inf on no true null ~ None 2026-01-08 2026-01-08T01:02:03Z = <<".split()
+
+
+@pytest.mark.parametrize("key", ["launch_command", "start_command", "stop_command", "scale_command", "launch_args"])
+def test_arguments_stay_as_written_in_files_and_on_the_command_line(tmp_path, key):
+    listed = "".join(f"\n  - {word}" for word in WORDS)
+    file = tmp_path / "node.yaml"
+    file.write_text(f"engine:\n  {key}: &words{listed}\nengines:\n- {key}: *words\n- {key}: 010\n- {key}: null")
+    assert read_yaml(file) == {"engine": {key: WORDS}, "engines": [{key: WORDS}, {key: "010"}, {key: None}]}
+    assert parse_value(f"engine.{key}", listed) == WORDS
+    assert parse_value("engines", f"[{{{key}: [3.10], fake_seed: 3}}]") == [{key: ["3.10"], "fake_seed": 3}]
+    assert [parse_value(f"node.engines.0.{key}.1", word) for word in WORDS] == WORDS
+
+
+def test_a_number_that_is_also_an_argument_stays_a_number():
+    engine = parse_value("engine", "{max_num_seqs: &n 64, launch_args: [*n], <<: {stop_command: [no]}}")
+    assert engine == {"max_num_seqs": 64, "launch_args": ["64"], "stop_command": ["no"]}
+
+
+@pytest.mark.parametrize("item", ['{"method": "ngram"}', "[1, 2]", "note: 1", "#1"])
+def test_an_argument_that_yaml_reads_as_no_text_is_refused(item):
+    with pytest.raises(ConfigError, match=r"engine\.launch_args\.1 must be one argument"):
+        parse_value("engine.launch_args", f"- --option\n- {item}")
+
+
+def test_arguments_stay_as_written_through_variables_and_stored_settings(tmp_path, monkeypatch):
+    monkeypatch.setenv("REVISION", "007")
+    command = parse_value("engine.launch_command", "[env, $REVISION, 3.10, off, null]")
+    settings = node_settings(None, {"data_dir": str(tmp_path), "engine.launch_command": command})
+    description = {"settings": describe_settings(settings), "engines": [describe_engine(settings)]}
+    (tmp_path / DESCRIPTION_FILE).write_text(json.dumps(description))
+    for one in settings, node_settings(None, stored_overrides(tmp_path)):
+        assert one.engine.invocation == ["env", "007", "3.10", "off", "null"]

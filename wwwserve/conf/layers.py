@@ -113,7 +113,7 @@ def parse_value(key: str, text: str) -> Any:
     errors   ConfigError
     """
     try:
-        return parse_yaml(text, f"{COMMAND_LINE}: {key}")
+        return parse_yaml(text, f"{COMMAND_LINE}: {key}", key)
     except yaml.YAMLError:
         raise ConfigError(f"command line: {key} must be a valid YAML value, got {text!r}; quote it") from None
 
