@@ -28,6 +28,26 @@ FIRST_REQUEST_S = 1.0
 _BILLS = dtype_of(Bills)
 _IDLE_RATE = 1e-4
 """Requests per s below which an engine has had no recent users, as in merit_order.survey."""
+_AFTER_START = "the minimum run after a start"
+
+
+def _describe_hold(reason: int) -> str:
+    """Name the limit that keeps an engine on after a proposal of this reason."""
+    if reason in (reasons.LOW_ATTAINMENT, reasons.POLICY_FAILED, reasons.STARTED_ELSEWHERE):
+        return f"capacity.all_on_s, because {reasons.TEXTS[reason]}"
+    if reason == reasons.STORES_RESPONSES:
+        return "the hour after it has stored a response"
+    if reason == reasons.PURCHASE_BLOCKED:
+        return reasons.TEXTS[reason]
+    return f"{_AFTER_START} (reason: {reasons.TEXTS[reason]})" if reason >= reasons.WAITING else _AFTER_START
+
+
+def _why_paused_runs(engine: OwnEngine, *, is_dry_run: bool) -> str | None:
+    if not engine.node.releasable:
+        return f"it is paused, but {reasons.TEXTS[reasons.UNRELEASABLE]}"
+    if is_dry_run:
+        return "it is paused, but a dry run stops no engine"
+    return "it is paused, and finishes its running requests" if engine.load.running else None
 
 
 def _until_configured() -> on.LimitsConfigured:
@@ -56,6 +76,7 @@ class Autoscaler:
         self._engines = engines
         self._begun_s = 0.0  # when a provider last awaited demand
         self._blocked_until_s = 0.0  # it cannot pay, or a limit of the owner keeps it from buying
+        self._holds: dict[int, tuple[float, str]] = {}  # end and limit by engine; the rules themselves hold only what they start
         self.configure(_until_configured())
 
     def configure(self, limits: on.LimitsConfigured) -> None:
@@ -130,7 +151,41 @@ class Autoscaler:
     # -- proposals
 
     def propose(self, engine: OwnEngine, reason: int, now: float) -> None:
+        former_s = engine.node.keep_until_s
         decide.decide(self.fleet_of([engine]) or self.all, engine.index, reason, now)
+        if engine.node.keep_until_s > former_s:
+            self._name_hold(engine, engine.node.keep_until_s, _describe_hold(reason))
+
+    def start_after_policy_failure(self, now: float) -> None:
+        decide.start_all(self.all, reasons.POLICY_FAILED, now)
+        self._name_all_on(reasons.POLICY_FAILED, now)
+
+    def _name_hold(self, engine: OwnEngine, until_s: float, limit: str) -> None:
+        """Remember the limit of a hold that has just begun, unless a longer one is in force."""
+        if engine.node.keep_until_s == until_s:
+            self._holds[engine.index] = until_s, limit
+
+    def _name_all_on(self, reason: int, now: float) -> None:
+        for engine in self._engines:
+            self._name_hold(engine, now + self.limits.all_on_s, _describe_hold(reason))
+
+    def _keep_after_start(self, engine: OwnEngine, limit: str, now: float) -> None:
+        former_s = engine.node.keep_until_s
+        decide.keep_after_start(engine.node, self.limits, now)
+        if engine.node.keep_until_s > former_s:
+            self._name_hold(engine, engine.node.keep_until_s, limit)
+
+    def _explain_hold(self, engine: OwnEngine, now: float) -> str:
+        node = engine.node
+        if now < engine.unknown_until_s:
+            return "the node does not know yet how long its answers are"
+        if now < node.keep_until_s:
+            until_s, limit = self._holds.get(engine.index, (0.0, ""))
+            if until_s != node.keep_until_s:
+                limit = _describe_hold(node.reason)
+            return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s: {limit}"
+        is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
+        return "capacity.max_starts_per_hour" if is_at_limit else "it has just started"
 
     def may_release(self, engine: OwnEngine, now: float) -> bool:
         return decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now) < 0
@@ -138,19 +193,16 @@ class Autoscaler:
     def why_running(self, engine: OwnEngine, now: float) -> str | None:
         """Tell the operator what keeps an engine on now, which may differ from what started it; None if nothing does."""
         node = engine.node
+        if engine.is_paused:
+            return _why_paused_runs(engine, is_dry_run=self.limits.is_dry_run)
         if node.withdrawn or node.down or node.power == RELEASED:
             return None
         if node.must_make and node.releasable and not node.on_demand:
             times = make_or_buy.expected_bills(node)
             return f"buying from peers would cost {times:.1f}x as much as running it (capacity.make_or_buy)"
         reason = decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now)
-        if reason == reasons.HELD and now < engine.unknown_until_s:
-            return "the node does not know yet how long its answers are"
-        if reason == reasons.HELD and now < node.keep_until_s:
-            return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s"
         if reason == reasons.HELD:
-            is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
-            return "capacity.max_starts_per_hour" if is_at_limit else "it has just started"
+            return self._explain_hold(engine, now)
         if reason == reasons.RESERVE:
             return explain_standing(node, now)
         if reason > 0:
@@ -196,13 +248,16 @@ class Autoscaler:
         for engine in released:
             self.propose(engine, reasons.RESUMED, now)
         for engine in engines:
-            decide.keep_after_start(engine.node, self.limits, now)
+            self._keep_after_start(engine, "the minimum run after a change of policy", now)
         return [on.AllStarted("the policy has changed")] if released else []
 
     def hand_over(self, engines: Container[int], now: float) -> None:
         for engine in self._engines:
             is_outside = int(engine.index in engines)
+            has_changed = engine.node.handed_over != is_outside
             handover.follow(engine.node, is_outside, self._limits_of(is_outside), now)
+            if has_changed:
+                self._name_hold(engine, now + decide.KEEP_S, "the minimum run after a handover")
 
     def doubt_demand(self, engines: Sequence[OwnEngine], until_s: float) -> None:
         for engine in engines:
@@ -225,6 +280,7 @@ class Autoscaler:
             if able and any(one.node.arrivals or one.node.queued or one.node.rate_fast > _IDLE_RATE for one in engines):
                 engine = min(able, key=lambda one: (one.readiness(now), one.node.withdrawn))
                 engine.node.keep_until_s = max(engine.node.keep_until_s, until_s)
+                self._name_hold(engine, until_s, "the node cannot pay its peers")
                 self.propose(engine, reasons.NO_SELLER, now)
 
     def record_arrival(self, able: Sequence[OwnEngine], request: Request) -> FleetState | None:
@@ -250,6 +306,8 @@ class Autoscaler:
             return []
         was_saving = missed and any(node.withdrawn and not node.on_demand for node in self.all.node)
         is_too_low = decide.keep_min_attainment(self.all, self, missed, now)
+        if is_too_low:
+            self._name_all_on(reasons.LOW_ATTAINMENT, now)
         return [on.AllStarted(reasons.TEXTS[reasons.LOW_ATTAINMENT])] if is_too_low and was_saving else []
 
     def tick(self, span_s: float, now: float) -> None:
@@ -259,6 +317,7 @@ class Autoscaler:
             self.keep_reserve(engine, now)
             if engine.proven_load:
                 decide.hold(engine.node, now + decide.KEEP_S)
+                self._name_hold(engine, now + decide.KEEP_S, "the minimum run after a lasting queue inside the engine")
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
         if not self._is_left_to_policy:
@@ -366,7 +425,7 @@ class Autoscaler:
             self.propose(engine, reasons.STARTED_ELSEWHERE, now)
         engine.node.power, engine.node.ready_s = SERVING, now
         engine.node.overdue, engine.used_s = 0, now
-        decide.keep_after_start(engine.node, self.limits, now)
+        self._keep_after_start(engine, _AFTER_START, now)
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
 
     def take_turns(self, gpu: str, now: float) -> list[on.Command]:
