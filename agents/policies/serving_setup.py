@@ -128,6 +128,7 @@ class Setup:
     trades: bool = True  # False = the node is on its own
     patient_tiers: frozenset[str] = frozenset()  # whose objectives come from the card: they guide, and are no deadlines
     is_cost_stated: bool = False  # by the owner, so it is in the owner's currency
+    has_had_peers: bool = False  # in this data folder
 
 
 def node_setup(

@@ -3,7 +3,7 @@
 name: null                                    # shown on dashboards and in logs; null = the first 8 characters of the node's id
 data_dir: .live_bridge                        # folder of the node's key, ledger and event log
 listen: 127.0.0.1:9000                        # HOST:PORT; port 0 = any free port
-advertise: null                               # URL at which peers reach this node; null = http://LISTEN, or no peers if that is all addresses, or if a node with API keys has not asked for any
+advertise: null                               # URL at which peers reach this node; null = http://LISTEN, or no peers if that is all addresses, or if the node has not asked for any
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: null                                  # terms of the market: a name in conf/market, or a YAML file; null = those of the network or data_dir, else of the policy's training, else open

@@ -95,7 +95,7 @@ async def test_a_node_starts_when_one_of_the_nodes_that_it_joins_answers_and_fin
     there, late, new = reserve_ports(3)
     urls = [f"http://127.0.0.1:{late}", f"http://127.0.0.1:{there}"]
     async with ForkedCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:
-        await cluster.start([node("there", tmp_path / "there", there, settings)])
+        await cluster.start([node("there", tmp_path / "there", there, settings | {"advertise": urls[1]})])
         joining = node("new", tmp_path / "new", new, settings | {"join": urls})
         await cluster.start([joining])
         [warning] = [line for line in joining.log.read_text().splitlines() if '"warning"' in line]

@@ -119,8 +119,7 @@ def _is_alone(settings: NodeSettings) -> bool:
     """Whether the node joins nobody, has met nobody, and is not set up for others to join. Own engines are each other's peers."""
     if len(settings.per_engine()) > 1:
         return False
-    usual = defaults()
-    is_prepared = settings.network != usual["network"] or settings.peers.allowed_networks != usual["peers"]["allowed_networks"]
+    is_prepared = settings.peers.allowed_networks != defaults()["peers"]["allowed_networks"]
     return settings.is_closed_to_peers or not (settings.expects_peers or is_prepared or load_known_peers(Path(settings.data_dir)))
 
 

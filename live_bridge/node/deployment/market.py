@@ -109,6 +109,12 @@ def is_in_network(settings: NodeSettings) -> bool:
     return bool(os.access(folder / MET_FILE, os.F_OK) or settings.ledger.url) or has_other_accounts(settings)
 
 
+def has_had_peers(settings: NodeSettings) -> bool:
+    """Whether the folder shows a peer. A ledger that cannot be read shows none."""
+    folder = Path(settings.data_dir)
+    return os.access(folder / MET_FILE, os.F_OK) or (summary_of(folder) is not None and has_other_accounts(settings))
+
+
 def _stored_market(settings: NodeSettings) -> MarketChoice | None:
     folder = Path(settings.data_dir)
     if os.access(folder / NETWORK_FILE, os.F_OK):

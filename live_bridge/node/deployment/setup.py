@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.config import NodeSettings, given_keys, merged_settings, states_cost
-from live_bridge.node.deployment.market import choose_market
+from live_bridge.node.deployment.market import choose_market, has_had_peers
 from live_bridge.node.deployment.user_code import import_user_code
 from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
 from wwwserve.agents.policies.serving_setup import (
@@ -52,7 +52,7 @@ def completed(settings: NodeSettings, chosen: Collection[str], of_network: Marke
         settings = replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
     card = replace(PolicyCard.read(settings.policy), price_check=_sets_prices) if settings.policy else None
     setup = _setup_of(settings, chosen, card, choose_market(settings, card, of_network))
-    settings = _with_setup(settings, replace(setup, is_cost_stated=states_cost(chosen)))
+    settings = _with_setup(settings, replace(setup, is_cost_stated=states_cost(chosen), has_had_peers=has_had_peers(settings)))
     if settings.capacity.reserve:
         settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
     return replace(settings, policy=settings.policy or _default_policy(settings, setup.terms))
