@@ -1,5 +1,5 @@
 # Prometheus alert rules for nodes: list this file under `rule_files`. Test changes with `promtool test rules alerts_test.yaml`.
-# A node with API keys needs one for /metrics: docs/monitoring.md has the scrape configuration.
+# A node with API keys needs an operator's for /metrics: docs/monitoring.md has the scrape configuration.
 groups:
   - name: wwwserve
     rules:

@@ -3,6 +3,7 @@
 #   docker build -t registry.example.com/wwwserve-node:v1 deploy/kubernetes
 #   docker push registry.example.com/wwwserve-node:v1
 #   live_bridge keys add alice --file users.keys
+#   live_bridge keys add admin --operator --file users.keys  # for the dashboard and Prometheus
 #   kubectl create secret generic wwwserve-keys --from-file users.keys
 #   kubectl apply -k deploy/kubernetes
 # The API is at http://wwwserve:9000/v1 in that namespace.

@@ -1,14 +1,16 @@
-"""API keys of clients. The node stores only the SHA-256 of a key, with its rate limit and expiry date.
+"""API keys of clients. The node stores only the SHA-256 of a key, with its user's name, limits and expiry date.
 
 Keys are neither logged nor forwarded: `passed_in` (execution/request.py) removes them, and all headers that identify the client.
 """
 
 import hmac
+import io
+import json
 import math
 import os
 import re
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from datetime import UTC, date, datetime
 from hashlib import blake2b, sha256
 from pathlib import Path
@@ -27,6 +29,7 @@ MOST_PER_MINUTE, MOST_TOKENS_PER_MINUTE = 1_000_000, 1_000_000_000
 NAME = re.compile(r"[A-Za-z0-9._@+-]{1,64}")
 DIGEST = re.compile(r"[0-9a-f]{64}")
 REVOKED = "revoked"
+OPERATOR = "operator"
 NEVER = "-"
 
 
@@ -44,6 +47,14 @@ class ApiKey(NamedTuple):
     revoked: bool
     tokens: TokenBucket | None = None  # None = unlimited
     tier: int | None = None  # service tier of requests that name none; None = that of the node
+    is_operator: bool = False  # it also reads what concerns other users, the engines and the ledger
+
+    @property
+    def tokens_per_minute(self) -> int:
+        return self.tokens.per_minute if self.tokens else 0
+
+    def is_valid_on(self, day: date) -> bool:
+        return not self.revoked and (self.ends is None or day <= self.ends)
 
     @property
     def pseudonym(self) -> str:
@@ -58,6 +69,7 @@ class AuthFailure(NamedTuple):
     status: int
     headers: Headers
     body: bytes
+    name: str = ""  # of the user, if a limit has refused a valid key
 
 
 class SlidingWindowLimiter:
@@ -73,8 +85,6 @@ class SlidingWindowLimiter:
         now_s     monotonic seconds
         returns   0 when the request is within the limit, else the seconds until the next one is
         """
-        if not self.per_minute:
-            return 0.0
         taken = self._taken
         while taken and now_s - taken[0] >= WINDOW_S:
             taken.popleft()
@@ -96,40 +106,61 @@ class ApiKeys:
         self.path, self._tiers = path, tiers
         self._secret = os.urandom(32)
         self._users: dict[bytes, ApiKey] = {}
-        self._rates: dict[bytes, SlidingWindowLimiter] = {}
-        self._seen: tuple[int, int, int] | None = None
+        self._rates: dict[str, SlidingWindowLimiter] = {}  # by name, of those who have such a limit
+        self._buckets: dict[str, TokenBucket] = {}  # likewise
+        self._seen: tuple[int, int, int, date] | None = None
+        self._mistake = ""  # in the file as it was last seen
         self.reload()
 
     def reload(self) -> bool:
-        """Reload the file if it has changed; return whether it had. Requests counted so far still count.
+        """Reload the file if it or the day has changed; return whether that was so. Requests counted so far still count.
 
         errors   ApiKeysError; the former keys stay in force, except those that the file revokes or omits
         """
         try:
             facts = self.path.stat()
-            seen = (facts.st_mtime_ns, facts.st_size, facts.st_ino)
-            if seen == self._seen:
-                return False
-            content = self.path.read_bytes()
-            self._apply_revocations(content.decode("utf-8-sig", errors="replace"))
-            text = content.decode("utf-8-sig")
-        except (OSError, UnicodeDecodeError) as error:
+            seen = (facts.st_mtime_ns, facts.st_size, facts.st_ino, today())
+            text = None if seen == self._seen else decode(self.path.read_bytes())
+        except OSError as error:
             raise ApiKeysError(f"{self.path}: cannot be read: {error}") from None
-        found = read(text, str(self.path), self._tiers)
-        rates = {user.digest: self._rate_of(user) for user in found}
-        self._users = {self._lookup_key(user.digest): user._replace(tokens=self._bucket_of(user)) for user in found}
-        self._rates = rates
-        self._seen = seen
-        return True
+        if text is not None:
+            self._seen = seen
+            self._mistake = ""
+            try:
+                self._apply(with_shared_limits(read(text, str(self.path), self._tiers)))
+            except ApiKeysError as error:
+                self._mistake = str(error)
+                self._apply_revocations(text)
+        if self._mistake:
+            raise ApiKeysError(self._mistake)
+        return text is not None
+
+    def _apply(self, keys: list[ApiKey]) -> None:
+        """Give the keys of each name one counter of requests, and one of tokens."""
+        rates, buckets, users = {}, {}, {}
+        for key in keys:
+            if key.per_minute:
+                rates[key.name] = self._rates.get(key.name) or SlidingWindowLimiter(key.per_minute)
+                rates[key.name].per_minute = key.per_minute
+            if key.tokens and key.name not in buckets:
+                buckets[key.name] = self._buckets.get(key.name, key.tokens)
+                buckets[key.name].per_minute = key.tokens.per_minute
+            users[self._lookup_key(key.digest)] = key._replace(tokens=buckets[key.name]) if key.tokens else key
+        self._rates, self._buckets, self._users = rates, buckets, users
 
     def _apply_revocations(self, text: str) -> None:
-        """End revoked and deleted keys before the file is validated, so that no mistake in it keeps them working."""
-        lines = [line.partition("#")[0] for line in text.lower().splitlines()]
-        listed = {bytes.fromhex(digest) for line in lines for digest in DIGEST.findall(line)}
-        revoked = {bytes.fromhex(digest) for line in lines if REVOKED in line.split()[2:] for digest in DIGEST.findall(line)}
-        if listed:  # otherwise this is no file of keys
-            kept = {key: user for key, user in self._users.items() if user.digest in listed}
-            self._users = {key: user._replace(revoked=user.revoked or user.digest in revoked) for key, user in kept.items()}
+        """Take away what an invalid file no longer grants, so that no mistake in it keeps a key working."""
+        listed: dict[str, list[str]] = {}
+        for _, words in _lines(text.lower()):
+            for digest in DIGEST.findall(" ".join(words)):
+                listed.setdefault(digest, []).extend(words[2:])
+        kept = {}
+        for place, user in self._users.items():
+            stated = listed.get(user.digest.hex())
+            if stated is not None:
+                is_operator = user.is_operator and OPERATOR in stated
+                kept[place] = user._replace(revoked=user.revoked or REVOKED in stated, is_operator=is_operator)
+        self._users = kept
 
     def authenticate(self, headers: Headers, now_s: float, unix_s: float) -> ApiKey | AuthFailure:
         """Authenticate a client and count the request, or return the error response.
@@ -140,9 +171,10 @@ class ApiKeys:
         user = self.identify(headers, unix_s)
         if isinstance(user, AuthFailure):
             return user
-        wait_s = self._rates[user.digest].take(now_s)
+        wait_s = self._rates[user.name].take(now_s) if user.per_minute else 0.0
         if wait_s > 0.0:
-            return _denied("key_rate", 429, f"more than {user.per_minute} requests in 60 s", wait_s)
+            text = f"more than {user.per_minute} requests in 60 s with the API keys of {user.name}"
+            return _denied("key_rate", 429, text, wait_s)._replace(name=user.name)
         return user
 
     def identify(self, headers: Headers, unix_s: float) -> ApiKey | AuthFailure:
@@ -164,30 +196,49 @@ class ApiKeys:
         """Return the lookup key: an HMAC with a random secret, so that lookup times reveal nothing about stored digests."""
         return blake2b(digest, key=self._secret, digest_size=16).digest()
 
-    def _rate_of(self, user: ApiKey) -> SlidingWindowLimiter:
-        rate = self._rates.get(user.digest) or SlidingWindowLimiter(user.per_minute)
-        rate.per_minute = user.per_minute
-        return rate
 
-    def _bucket_of(self, user: ApiKey) -> TokenBucket | None:
-        former = self._users.get(self._lookup_key(user.digest))
-        if user.tokens is None or former is None or former.tokens is None:
-            return user.tokens
-        former.tokens.per_minute = user.tokens.per_minute
-        return former.tokens
+def today() -> date:
+    return datetime.now(UTC).date()
+
+
+def decode(content: bytes) -> str:
+    """Decode a file of keys as any editor has saved it: only its comments can have other characters than ASCII."""
+    return content.decode(json.detect_encoding(content), errors="replace")
+
+
+def _lines(text: str) -> Iterator[tuple[int, list[str]]]:
+    """Yield number and words of each line that has any. `splitlines` would also end a comment at a form feed or U+2028."""
+    for number, line in enumerate(io.StringIO(text, newline=None), 1):
+        if words := line.partition("#")[0].split():
+            yield number, words
+
+
+def with_shared_limits(keys: list[ApiKey]) -> list[ApiKey]:
+    """Give all keys of a name the lowest limits that its valid keys state."""
+    day = today()
+    lowest: dict[str, ApiKey] = {}
+    for key in keys:
+        if key.is_valid_on(day):
+            other = lowest.setdefault(key.name, key)
+            if other is not key:
+                per_minute = min(filter(None, (key.per_minute, other.per_minute)), default=0)
+                tokens = min(key, other, key=lambda one: one.tokens_per_minute or math.inf).tokens
+                lowest[key.name] = key._replace(per_minute=per_minute, tokens=tokens)
+    shared = []
+    for key in keys:
+        limits = lowest.get(key.name, key)
+        shared.append(key if limits is key else key._replace(per_minute=limits.per_minute, tokens=limits.tokens))
+    return shared
 
 
 def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[ApiKey]:
-    """Parse lines of `SHA-256 name requests-per-minute expiry [tokens-per-minute [service-tier]]`; # starts a comment.
+    """Parse lines of `SHA-256 name requests-per-minute expiry [tokens-per-minute [service-tier [operator]]]`; # starts a comment.
 
     errors   ApiKeysError that names file and line
     """
     users: list[ApiKey] = []
     lines: dict[bytes, int] = {}
-    for number, line in enumerate(text.splitlines(), 1):
-        words = line.partition("#")[0].split()
-        if not words:
-            continue
+    for number, words in _lines(text):
         user = parse_key(words, f"{source}, line {number}", tiers)
         if user.digest in lines:
             raise ApiKeysError(f"{source}, line {number}: the key of line {lines[user.digest]} is listed twice; remove one")
@@ -197,12 +248,12 @@ def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[Ap
 
 
 def parse_key(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
-    if len(words) not in {4, 5, 6}:
+    if len(words) not in {4, 5, 6, 7}:
         raise ApiKeysError(
             f"{source}: must be SHA-256 of the key, name, requests per minute, expiry (YYYY-MM-DD, - or revoked), "
-            "and optionally tokens per minute and service tier"
+            f"and optionally tokens per minute, service tier and the word {OPERATOR}"
         )
-    digest, name, rate, ends, tokens, tier = (*words, NEVER, NEVER)[:6]
+    digest, name, rate, ends, tokens, tier, role = (*words, NEVER, NEVER, NEVER)[:7]
     if not DIGEST.fullmatch(digest):
         raise ApiKeysError(f"{source}: must begin with the SHA-256 of the key in 64 lower-case hexadecimal characters")
     if not NAME.fullmatch(name):
@@ -214,6 +265,8 @@ def parse_key(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
         raise ApiKeysError(
             f"{source}: service tier must be one that slo_s offers ({', '.join(tiers)}), or - for the node's own, got {tier!r:.40}"
         )
+    if role not in {OPERATOR, NEVER}:
+        raise ApiKeysError(f"{source}: the word after the service tier must be {OPERATOR}, or - for a user's key")
     return ApiKey(
         bytes.fromhex(digest),
         name,
@@ -222,6 +275,7 @@ def parse_key(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
         ends == REVOKED,
         bucket,
         None if tier == NEVER else TIER_NAMES.index(tier),
+        role == OPERATOR,
     )
 
 
@@ -262,6 +316,16 @@ def retry_after(wait_s: float) -> Headers:
     return [(b"retry-after", str(min(max(math.ceil(wait_s), 1), LONGEST_RETRY_S)).encode())]
 
 
+def token_refusal(bucket: TokenBucket, tokens: int, wait_s: float) -> tuple[str, Headers]:
+    """Return the message and the headers for a request that must wait for tokens. Unlike a forecast, this wait has no cap."""
+    seconds = math.ceil(wait_s)
+    text = (
+        f"too few of the {bucket.per_minute} tokens per minute of this API key are left: prompt and max_tokens need {tokens}; "
+        f"send the request again in {seconds} s, or sooner if a running request ends below its max_tokens"
+    )
+    return text, [(b"retry-after", b"%d" % seconds)]
+
+
 def _denied(reason: str, status: int, text: str, wait_s: float) -> AuthFailure:
     kind = "rate_limit_error" if status == 429 else "authentication_error" if status == 401 else "permission_error"
     body = orjson.dumps({"error": {"message": text, "type": kind, "code": reason}})
@@ -271,3 +335,11 @@ def _denied(reason: str, status: int, text: str, wait_s: float) -> AuthFailure:
     if status == 429:
         headers += retry_after(wait_s)
     return AuthFailure(reason, status, headers, body)
+
+
+OPERATOR_KEY_REQUIRED = _denied(
+    "operator_key_required",
+    403,
+    "a user's key reads only /usage and /requests; for this route, the operator makes a key with `live_bridge keys add --operator`",
+    0.0,
+)

@@ -1,7 +1,7 @@
 """The records of recent requests, and their reports for GET /requests, the dashboard and spans. Words are made only on demand."""
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict
 from itertools import chain, count, islice
 from typing import Any
@@ -31,11 +31,13 @@ class RequestLog:
         self._runner = runner
         self._metrics = metrics
         self._name_of = name_of
-        self._ended: deque[RequestRecord] = deque(maxlen=MAX_RECORDS)
+        self._ended: deque[tuple[str, RequestRecord]] = deque(maxlen=MAX_RECORDS)  # with the name of each one's API key
+        self._key_names: dict[str, str] = {}  # of the requests in flight, by id
         self._unscheduled = count(1)
 
-    def begin(self, job: InFlightRequest, request: Request, model: str) -> None:
+    def begin(self, job: InFlightRequest, request: Request, model: str, key_name: str = "") -> None:
         facts = job.facts
+        self._key_names[job.id] = key_name
         self._runner.recorder.open[job.id] = RequestRecord(
             job.id, _client_id(request), job.path, job.arrived_s, model, facts.tier, job.expected_prompt, facts.forecast
         )
@@ -43,46 +45,48 @@ class RequestLog:
     def close(self, outcome: RequestOutcome) -> RequestRecord:
         """Keep the record of a request that has ended, and return it."""
         job = outcome.job
-        if job and not outcome.unscheduled:
-            self.end(job, outcome.result, outcome.latency_s)
-            record = self._ended[-1]
-            record.is_slow = outcome.is_slow
-            return record
-        record = self.add_unscheduled(outcome.request, outcome.unscheduled, outcome.result, outcome.latency_s)
-        record.id = outcome.response.request_id or record.id
-        if job:
+        record = self._close_scheduled(job, outcome) if job and not outcome.unscheduled else self._unscheduled_record(outcome)
+        self._ended.append((outcome.key, record))
+        return record
+
+    def _close_scheduled(self, job: InFlightRequest, outcome: RequestOutcome) -> RequestRecord:
+        del self._key_names[job.id]
+        record = self._runner.recorder.open.pop(job.id)
+        record.update(job)
+        record.outcome = outcome.result
+        record.latency_s = outcome.latency_s
+        record.is_slow = outcome.is_slow
+        self._metrics.quote_used(record.choice.quote if record.choice and record.quote == NO_QUOTE else record.quote)
+        return record
+
+    def _unscheduled_record(self, outcome: RequestOutcome) -> RequestRecord:
+        request, latency_s = outcome.request, outcome.latency_s
+        arrived_s = self._runner.clock.now() - latency_s
+        name = outcome.response.request_id or f"unscheduled.{next(self._unscheduled)}"
+        record = RequestRecord(name, _client_id(request), request.path, arrived_s, outcome=outcome.result, latency_s=latency_s)
+        record.add(Decision(arrived_s, outcome.unscheduled))
+        if outcome.job:
             record.model = outcome.model
             record.tier = outcome.tier
-            record.update(job)
+            record.update(outcome.job)
         return record
 
-    def end(self, job: InFlightRequest, outcome: str, latency_s: float) -> None:
-        if record := self._runner.recorder.open.pop(job.id, None):
-            record.update(job)
-            record.outcome = outcome
-            record.latency_s = latency_s
-            self._ended.append(record)
-            self._metrics.quote_used(record.choice.quote if record.choice and record.quote == NO_QUOTE else record.quote)
+    def latest(self, key_name: str | None = None) -> list[dict[str, Any]]:
+        """Report the requests that have ended last, the newest first: those of one user, or of all."""
+        records = (record for owner, record in reversed(self._ended) if key_name in (None, owner))
+        return self._reports(records, key_name)
 
-    def add_unscheduled(self, request: Request, reason: str, outcome: str, latency_s: float = 0.0) -> RequestRecord:
-        """Record a request that has ended without reaching the scheduler."""
-        arrived_s = self._runner.clock.now() - latency_s
-        name = f"unscheduled.{next(self._unscheduled)}"
-        record = RequestRecord(name, _client_id(request), request.path, arrived_s, outcome=outcome, latency_s=latency_s)
-        record.add(Decision(arrived_s, reason))
-        self._ended.append(record)
-        return record
-
-    def latest(self) -> list[dict[str, Any]]:
-        """Report the requests that have ended last, the newest first."""
-        return [self.report(record) for record in islice(reversed(self._ended), MAX_REPORTS)]
-
-    def find(self, wanted: bytes) -> list[dict[str, Any]]:
-        """Report the requests with this id, the newest first. The node's own id precedes any client's copy of it."""
+    def find(self, wanted: bytes, key_name: str | None = None) -> list[dict[str, Any]]:
+        """As `latest`, for the requests with this id, also in flight. The node's own id precedes any client's copy of it."""
         name, client_id = wanted.decode(errors="replace").removesuffix(DUPLICATE_SUFFIX), wanted[:MAX_ID_BYTES]
-        records = chain(reversed(self._runner.recorder.open.values()), reversed(self._ended))
+        in_flight = ((self._key_names.get(record.id, ""), record) for record in reversed(self._runner.recorder.open.values()))
+        records = (record for owner, record in chain(in_flight, reversed(self._ended)) if key_name in (None, owner))
         matches = [record for record in records if record.id == name or record.client_id == client_id]
-        return [self.report(record) for record in sorted(matches, key=lambda record: record.id != name)[:MAX_REPORTS]]
+        return self._reports(sorted(matches, key=lambda record: record.id != name), key_name)
+
+    def _reports(self, records: Iterable[RequestRecord], key_name: str | None) -> list[dict[str, Any]]:
+        reports = map(self.report, islice(records, MAX_REPORTS))
+        return list(reports if key_name is None else map(_without_engines, reports))
 
     def report(self, record: RequestRecord) -> dict[str, Any]:
         if job := self._runner.jobs.get(record.id):
@@ -167,6 +171,12 @@ class RequestLog:
             penalty = round(candidate.total - candidate.quote - (candidate.weighted_price or 0.0) - (congestion or 0.0), 9)
         terms = {"weighted_congestion": congestion, "penalty": penalty}
         return {"node": node, "name": self._name_of(node), **asdict(candidate), **terms}
+
+
+def _without_engines(report: dict[str, Any]) -> dict[str, Any]:
+    """An engine is named by its address, at which a user could bypass the node."""
+    failures = [failure | {"engine": None} for failure in report["failures"]]
+    return report | {"engine": None, "engines": [], "failures": failures}
 
 
 def _lost_by_price(candidates: Mapping[str, Candidate]) -> str | None:

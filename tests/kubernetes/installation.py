@@ -71,7 +71,7 @@ class Installation:
         )
         self.offer_gpus(gpus)
         add_key = [sys.executable, "-m", "live_bridge", "keys", "add", "alice", "--file", host_path(f"{self.folder}/users.keys")]
-        self.key = subprocess.run(add_key, capture_output=True, text=True, check=True).stdout.strip()
+        self.key = subprocess.run([*add_key, "--operator"], capture_output=True, text=True, check=True).stdout.strip()
         self.kubectl("create", "secret", "generic", "wwwserve-keys", "--from-file", f"{self.folder}/users.keys")
 
     def offer_gpus(self, count):

@@ -2,6 +2,7 @@
 
 import json
 import time
+from contextlib import suppress
 from hashlib import sha256
 
 import pytest
@@ -10,14 +11,16 @@ from live_bridge.api.browser_guard import foreign_host
 from live_bridge.api.owner_key import is_owner_key, owner_key
 from live_bridge.config import defaults, merged_settings
 from live_bridge.errors import UserError
-from live_bridge.http.types import Request
+from live_bridge.http.types import ConnectionBroken, Request
 from live_bridge.identity import Identity
 from live_bridge.node.command_client import KEY_VARIABLE, CommandClient
 from tests.live_bridge.api.sites import site, until
+from tests.live_bridge.real_nodes import broken_off, hang_up, status, whole
 from tests.live_bridge.serving import serving
 from wwwserve.conf import ConfigError
 
-PRIVATE = "/status", "/requests", "/metrics", "/dashboard/events"
+OF_A_USER = "/requests", "/usage"
+PRIVATE = "/status", "/metrics", "/dashboard/events", *OF_A_USER
 LONE = {"peers.allowed_networks": defaults()["peers"]["allowed_networks"]}
 
 
@@ -28,23 +31,78 @@ async def get(one, path, key=None, host=None, method="GET", body=b""):
         return reply.status
 
 
+async def read(one, path, key):
+    with await one.client.request("GET", one.url + path, [(b"x-api-key", key)]) as reply:
+        return json.loads(await reply.body(1 << 20))
+
+
+async def ask(one, key, path="/v1/completions", **fields):
+    """Return the status, and all that the client has received."""
+    headers = [(b"x-api-key", key), (b"x-request-id", b"of-" + key)]
+    with await one.client.request(
+        "POST", one.url + path, headers, json.dumps({"prompt": "hi", "user": "a"} | fields).encode()
+    ) as reply:
+        return reply.status, f"{reply.headers} {await reply.body(1 << 20)}"
+
+
 @pytest.mark.promise("S3")
 async def test_what_is_private_needs_a_key_also_on_loopback_and_uses_up_no_limit(tmp_path):
     file = tmp_path / "limited"
-    file.write_text(f"{sha256(b'once').hexdigest()} ann 1 -\n{sha256(b'gone').hexdigest()} bob - revoked\n")
-    async with site(tmp_path, **{"api.keys_file": str(file)}) as one:
+    lines = {b"once": "ann 1 -", b"gone": "bob - revoked - - operator", b"boss": "eve 1 - - - operator"}
+    file.write_text("".join(f"{sha256(key).hexdigest()} {line}\n" for key, line in lines.items()))
+    async with site(tmp_path, **{"api.keys_file": str(file)}, **LONE) as one:
         owners = owner_key(one.node.identity)
-        for path in PRIVATE:
-            statuses = [await get(one, path, key) for key in (None, b"guess", b"gone", b"once", owners)]
-            assert statuses == [401, 401, 403, 200, 200]
+        for path in *PRIVATE, "/ledger/v1/accounts":
+            statuses = [await get(one, path, key) for key in (None, b"guess", b"gone", b"once", b"boss", owners)]
+            assert statuses == [401, 401, 403, 200 if path in OF_A_USER else 403, 200, 200], path
+        for path in "//status", "/load":
+            assert await get(one, path, b"once") == await get(one, path, b"once", method="HEAD") == 403
+        assert (await read(one, "/metrics", b"once"))["error"]["code"] == "operator_key_required"
         assert [await get(one, path) for path in ("/", "/health", "/ready", "//status")] == [200, 200, 200, 401]
         assert [await get(one, "/v1/models", key) for key in (b"once", owners)] == [200, 401]
 
 
-async def test_only_a_key_learns_from_ready_why_an_engine_is_down(tmp_path):
+@pytest.mark.promise("S3")
+async def test_a_user_reads_only_own_requests_and_usage_with_refusals(tmp_path):
+    file = tmp_path / "limited"
+    file.write_text(f"{sha256(b'ann').hexdigest()} ann 1 -\n{sha256(b'bob').hexdigest()} bob - -\n")
+    async with site(tmp_path, **{"api.keys_file": str(file)}) as one:
+        assert [(await ask(one, key))[0] for key in (b"ann", b"ann", b"bob")] == [200, 429, 200]
+        assert await get(one, "/v1/models", b"ann") == 429  # no use of a model
+        await until(lambda: not one.node.runner.jobs)
+        for key, names in (b"ann", ["ann"]), (owner_key(one.node.identity), ["bob", "ann"]):
+            assert [row["client_id"] for row in (await read(one, "/requests", key))["requests"]] == [f"of-{name}" for name in names]
+            assert {row["key"] for row in (await read(one, "/usage", key))["rows"]} == {*names}
+        assert [await get(one, "/requests?id=of-bob", key) for key in (b"ann", b"bob")] == [404, 200]
+        rows = (await read(one, "/usage", b"ann"))["rows"]
+        assert [sum(row[count] for row in rows) for count in ("served", "refused")] == [1, 1]
+
+
+@pytest.mark.promise("S3")
+@pytest.mark.parametrize("script", [whole(), status(500), status(401), hang_up, broken_off(1)])
+async def test_a_user_never_learns_the_address_of_an_engine(tmp_path, script):
+    async with site(tmp_path, engine_count=2) as one:
+        for engine in one.engines:
+            engine.script = script
+        told = [await ask(one, b"ample", stream=True)]
+        with suppress(ConnectionBroken):
+            told.append(await ask(one, b"ample", "/tokenize"))
+        await until(lambda: not one.node.runner.jobs)
+        told += [await read(one, path, b"ample") for path in ("/requests", "/usage", "/ready", "/v1/models", "/peer/v1/info")]
+        addresses = [engine.url.removeprefix("http://") for engine in one.engines]
+        assert not any(address in str(told) for address in addresses)
+        shown = str(await read(one, "/requests", owner_key(one.node.identity)))
+        assert any(address in shown for address in addresses)
+
+
+async def test_only_an_operator_learns_from_ready_why_an_engine_is_down(tmp_path):
     async with site(tmp_path) as one:
         one.node.router._can_serve = lambda: False
-        for headers, is_told in ([], False), ([(b"x-api-key", b"ample")], True):
+        for headers, is_told in (
+            ([], False),
+            ([(b"x-api-key", b"ample")], False),
+            ([(b"x-api-key", owner_key(one.node.identity))], True),
+        ):
             with await one.client.request("GET", f"{one.url}/ready", headers) as reply:
                 assert (reply.status, b"the engine cannot" in await reply.body(1000)) == (503, is_told)
 
@@ -68,9 +126,9 @@ async def test_a_command_shows_keys_only_to_the_server_that_they_are_for(tmp_pat
     async with site(tmp_path) as one, serving(refuse) as (_, other):
         for client in CommandClient({one.url: tmp_path}), CommandClient({}, one.url):
             async with client:
-                for url, status in (one.url, 200), (other, 401):
-                    with await client.request("GET", f"{url}/status") as reply:
-                        assert reply.status == status
+                for url, expected in (one.url, 200), (other, 401):
+                    with await client.request("GET", f"{url}/requests") as reply:
+                        assert reply.status == expected
         assert seen == [None, None]
         monkeypatch.delenv(KEY_VARIABLE)
         async with CommandClient({}, one.url) as client:
@@ -81,7 +139,7 @@ async def test_a_command_shows_keys_only_to_the_server_that_they_are_for(tmp_pat
 async def test_a_node_with_keys_takes_no_peers_that_its_owner_has_not_asked_for(tmp_path):
     async with site(tmp_path / "owner", **LONE) as owner:
         assert await get(owner, "/peer/v1/info", b"ample") == await get(owner, "/ledger/v1/transactions", method="POST") == 403
-        assert [await get(owner, "/ledger/v1/accounts", key) for key in (None, b"ample")] == [401, 200]
+        assert [await get(owner, "/ledger/v1/accounts", key) for key in (None, owner_key(owner.node.identity))] == [401, 200]
         async with site(tmp_path / "colleague", join=[owner.url]) as colleague:
             assert "serves clients only" in json.dumps(colleague.node.node_status.problems.report())
             assert not owner.node.runner.view.peers_alive()
@@ -112,8 +170,9 @@ async def test_a_key_that_leaves_the_file_stops_working_without_a_signal(tmp_pat
 
 
 async def test_a_node_without_keys_answers_no_rebound_name(tmp_path):
-    async with site(tmp_path, **{"api.keys_file": None}) as one:
-        for path in *PRIVATE, "/":
+    async with site(tmp_path, **{"api.keys_file": None}, **LONE) as one:
+        one.node.router._is_closed = True
+        for path in *PRIVATE, "/", "/ledger/v1/accounts":
             assert [await get(one, path, host=host) for host in (b"evil.example:9000", b"localhost:9000")] == [403, 200]
         assert [await get(one, path, host=b"llm.example.org") for path in ("/ready", "/v1/models")] == [200, 200]
 

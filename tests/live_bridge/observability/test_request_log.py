@@ -11,6 +11,7 @@ import pytest
 from live_bridge.config import load_terms
 from live_bridge.engine.limits import limits_for
 from live_bridge.execution.assignment import Local, Peer
+from live_bridge.execution.outcome import RequestOutcome
 from live_bridge.execution.record import MAX_ID_BYTES, MAX_STEPS
 from live_bridge.http.types import Request, header_of
 from live_bridge.node.deployment.loading import load_deployment
@@ -53,7 +54,7 @@ class Node:
         for name, value in (fields | {"id": self.runner.next_id()}).items():
             setattr(job, name, value)
         self.runner.jobs[job.id] = job
-        self.log.begin(job, Request("POST", job.path, "", [], b""), "m")
+        self.log.begin(job, Request("POST", job.path, "", [], b""), "m", "ann")
         self.tell(on.RequestArrived(job.id, PATIENT, 100, 50, [*peers], asks_quotes=True))
         return self
 
@@ -65,6 +66,9 @@ class Node:
         for answer in answers:
             self.tell(on.OfferAnswered(self.job.id, self.commands[-1].peer, answer))
         return self
+
+    def end(self, latency_s):
+        self.log.close(RequestOutcome(Mock(), Mock(), "success", "ann", "m", PATIENT, self.job, latency_s))
 
     def says(self, *keys):
         (report,) = self.log.find(self.job.id.encode())
@@ -143,8 +147,13 @@ def test_the_terms_of_every_total_are_reported():
 @pytest.mark.parametrize(("excess_s", "is_late"), [(0.0, False), (0.1, True)])
 def test_a_request_is_late_beyond_its_objective(excess_s, is_late):
     node = Node().arrive()
-    node.log.end(node.job, "success", node.says("slo_s")[0] + excess_s)
+    node.end(node.says("slo_s")[0] + excess_s)
     assert node.says("outcome", "is_late") == ("success", is_late)
+
+
+def test_only_its_user_finds_a_request_in_flight():
+    node = Node().arrive()
+    assert [len(node.log.find(node.job.id.encode(), name)) for name in ("ann", "bob", None)] == [1, 0, 1]
 
 
 async def test_doctor_names_the_peers_that_force_the_formula():
@@ -177,7 +186,7 @@ def test_record_count_and_status_name_the_quote_and_who_forces_the_formula(polic
     assert node.says("quote") == (kind,)
     assert ("missing at ben" in node.says("explanation")[0]) == bool(forcing)
     assert quote_status(node.runner.view, str, {})["formula_peers"] == forcing
-    node.log.end(node.job, "success", 1.0)
+    node.end(1.0)
     assert {name: count for name, count in node.metrics.requests_by_quote().items() if count} == {kind: 1}
 
 
@@ -219,7 +228,8 @@ def test_records_decisions_and_ids_are_bounded():
         node.answer("accepted").tell(on.ExecutorFailed(node.job.id))
     assert [one["reason"] for one in node.says("earlier")[0]] == ["above_threshold"] * (MAX_STEPS - 1)
     for client_id in b"first", *[b"x" * 9000] * MAX_RECORDS:
-        node.log.add_unscheduled(Request("POST", "/tokenize", "", [(b"x-request-id", client_id)], b""), "unscheduled", "success")
+        request = Request("POST", "/tokenize", "", [(b"x-request-id", client_id)], b"")
+        node.log.close(RequestOutcome(request, Mock(request_id=""), "success", "", "m", PATIENT, unscheduled="unscheduled"))
     assert not node.log.find(b"first")
     assert [len(one["client_id"]) for one in node.log.find(b"x" * 9000)] == [MAX_ID_BYTES] * MAX_REPORTS
 
