@@ -7,18 +7,19 @@ from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, FORWARD_LEVELS, HEAD
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_TABLE
 from wwwserve.market.power import RELEASE, START
 
-SHOWN = (
-    "kv_usage",
-    "queue",
-    "wait",
-    "completion",
-    "load_fast",
-    "credit",
-    "stake_of_wealth",
-    "offer_success",
-    "peers_wait_min",
-    "peers_accept",
-)
+_LABELS = {
+    "kv_usage": "kv usage",
+    "queue": "queue",
+    "wait": "wait / SLO",
+    "completion": "completion / SLO",
+    "load_fast": "demand / capacity",
+    "credit": "requests its credit pays for",
+    "stake_of_wealth": "stake / wealth",
+    "offer_success": "offers accepted",
+    "peers_wait_min": "least wait of a peer / SLO",
+    "peers_accept": "peers that accept",
+}
+SHOWN = tuple(_LABELS)
 """Observation features that the dashboard shows with a decision."""
 FULLEST = 0.9999
 """Limit for inverting a normalised feature: a value of 1 would stand for infinity."""
@@ -40,7 +41,10 @@ def label_tables(*, has_quotes: bool = False, may_release: bool = False, markups
     }
     return {
         **{head.name: labels[index] for index, head in enumerate(HEAD_TABLE)},
-        "entries": {entry.name: {"meaning": entry.meaning, "unit": entry.unit, "half": entry.half} for entry in OBSERVATION_TABLE},
+        "entries": {
+            entry.name: {"label": _LABELS.get(entry.name), "meaning": entry.meaning, "unit": entry.unit, "half": entry.half}
+            for entry in OBSERVATION_TABLE
+        },
     }
 
 

@@ -264,12 +264,13 @@ class Statement:
         return True
 
     def figures(self, credits_per_unit: float) -> dict[str, str]:
-        """Return the amounts of the summary, in currency."""
+        """Return the amounts of the summary, in currency, and the requests sold and bought."""
         totals = Counter(dict.fromkeys(MONEY, 0))
         for (day, _, _), sums in self.sums.items():
             if self._since <= day <= self._until:
                 totals.update(sums)
-        return worth.figures(totals, self._books.engine_costs(self._since, self._until), credits_per_unit)
+        counts = {key: f"{totals[key]:,}" for key in ("sold", "bought")}
+        return worth.figures(totals, self._books.engine_costs(self._since, self._until), credits_per_unit) | counts
 
     def rows(self, by: Sequence[str]) -> list[list[str]]:
         """Return the cells of each group: those of `by`, COUNTS and MONEY."""

@@ -29,7 +29,7 @@ ip -n far link set lo up
 async def main(folder: Path) -> None:
     subprocess.run(["sh", "-ec", NETWORK], check=True)
     keys = folder / "keys"
-    keys.write_text(f"{hashlib.sha256(KEY.encode()).hexdigest()} ann - -\n")
+    keys.write_text(f"{hashlib.sha256(KEY.encode()).hexdigest()} ann - - - - operator\n")
     settings = {"engine": {"kind": "fake"}, "policy": "paper", "listen": f"{HOST}:9000"}
     member = node("far", folder / "far", 9000, settings | {"members": {"address": f"{HOST}:9443"}, "api": {"keys_file": str(keys)}})
     member = member._replace(url=f"http://{HOST}:9000", words=("ip", "netns", "exec", "far", *member.words))

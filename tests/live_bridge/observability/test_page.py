@@ -350,6 +350,7 @@ def test_a_decision_is_reported_in_words_with_what_was_seen(browser):
         rows = await page.evaluate(SEEN)
         assert ["kv usage", "50%", "same"] in rows
         assert ["queue", "8", "up"] in rows
+        assert ["requests its credit pays for", "100", "same"] in rows
         width = "document.querySelectorAll('.seen .bar i')[1].style.width"
         assert await page.evaluate(width) == "50%"
         await page.click(".link")
@@ -456,13 +457,14 @@ def test_the_table_says_what_the_picture_says(browser):
         assert await page.evaluate(
             "[...document.querySelectorAll('#nodes tbody tr')].map((row) => [...row.cells].map((cell) => cell.textContent))"
         ) == [
-            ["ann this node", "alive", "25%", "3", "\u2013", "2.5 s", "yes", "80", "20", "1\u20132", "own"],
-            ["ben", "gone", "\u2013", "3", "\u2013", "\u2013", "no", "50", "40", "0\u20130", "12 s"],
+            ["ann this node", "alive", "25%", "3", "\u2013", "2.5 s", "yes", "a, b", "80", "20", "1\u20132", "own"],
+            ["ben", "gone", "\u2013", "3", "\u2013", "\u2013", "no", "\u2013", "50", "40", "0\u20130", "12 s"],
         ]
         assert await page.text_content(".node.gone .note") == "gone"
         assert await page.text_content("#market-sum") == "1 node alive, 1 silent or gone · 12 delegations in the last minute"
 
     ann, ben = small()["nodes"]
+    ann["models"] = ["a", "b"]
     look(browser, scene, small(nodes=[{**ben, "status": "gone", "accepts": 0.0, "wait_s": None, "age_s": 12.0}, ann]))
 
 
@@ -555,8 +557,14 @@ def test_the_page_says_when_the_feed_is_stale_and_recovers(browser):
         assert await page.evaluate("document.querySelector('#news').dataset.state") == "late"
         assert await page.get_attribute("#news", "role") == "status"
         assert await page.evaluate("document.body.classList.contains('old')")
+        assert await page.title() == "not answering · ann · wwwserve"
+        for width in (1280, 390):
+            await page.set_viewport_size({"width": width, "height": 500})
+            await page.evaluate("scrollTo(0, 400)")
+            assert 0 <= (await page.locator("#news").bounding_box())["y"] <= 480
         feed.publish(small())
         await until(page, "document.querySelector('#news').dataset.state === 'live' && !document.body.classList.contains('old')")
+        assert await page.title() == "ann · 75% · wwwserve"
 
     look(browser, scene, small())
 
@@ -566,6 +574,7 @@ def test_the_page_says_when_the_node_has_stopped(browser):
         feed.close()
         await until(page, "document.querySelector('#news').dataset.state === 'over'")
         assert "this node has stopped" in await page.text_content("#news")
+        assert await page.title() == "stopped · ann · wwwserve"
 
     look(browser, scene, small())
 
@@ -921,6 +930,97 @@ def test_long_names_and_reasons_are_whole_on_a_desktop_and_on_a_phone(browser):
     look(browser, scene, snapshot)
 
 
+async def show(page, snapshot):
+    await page.evaluate("(snapshot) => receive(undefined, snapshot)", snapshot)
+
+
+def test_an_update_leaves_the_focus_on_its_element_and_scrolls_nothing(browser):
+    demo = lived(6)
+    scrolled = "[scrollY, $('nodes').parentElement.scrollLeft]"
+
+    def next_snapshot():
+        demo.clock.now_s += 5.0
+        demo.step()
+        demo.decide()
+        return demo.snapshot() | {"requests": [REQUEST | {"id": str(demo.clock.now_s)}, REQUEST]}
+
+    async def scene(page, feed, _):
+        await page.set_viewport_size({"width": 390, "height": 600})
+        for selector in ("#nodes button", "#explain", ".strip button", "#requests button"):
+            element = await page.locator(selector).last.element_handle()
+            await element.focus()
+            await page.evaluate("scrollTo(0, 0); $('nodes').parentElement.scrollLeft = 200; is_browsing = false")
+            await show(page, next_snapshot())
+            assert await element.evaluate("(one) => one === document.activeElement"), selector
+            assert await page.evaluate(scrolled) == [0, 200], selector
+        await page.locator(".strip button").first.focus()  # the oldest decision leaves the list
+        await page.evaluate("scrollTo(0, 0)")
+        await show(page, next_snapshot())
+        assert await page.evaluate("$('strip').contains(document.activeElement) && scrollY === 0")
+
+    look(browser, scene, next_snapshot())
+
+
+def test_a_phone_shows_a_requests_outcome_without_scrolling_sideways(browser):
+    request = REQUEST | {"client_id": "0123456789abcdef" * 4, "outcome": "interrupted", "is_late": True, "executor_name": "n" * 40}
+
+    async def scene(page, feed, _):
+        for width in (390, 320):
+            await page.set_viewport_size({"width": width, "height": 844})
+            outcome = await page.locator("#requests td:last-child").bounding_box()
+            assert outcome["x"] + outcome["width"] <= width
+            assert (await page.locator("#requests button").bounding_box())["width"] < width / 3
+
+    look(browser, scene, small(requests=[request]))
+
+
+def test_an_explanation_names_the_peers_that_were_no_candidates(browser):
+    ann, ben = small()["nodes"]
+    peers = {"cas": {"models": ["other"]}, "dan": {"models": ["m"]}, "eve": {"models": ["other"], "status": "gone"}}
+    nodes = [ann, ben, *(ben | {"id": name, "name": name} | more for name, more in peers.items())]
+
+    async def scene(page, feed, _):
+        await page.click("#requests button")
+        text = await page.inner_text("#why")
+        assert "do not serve m are no candidates, even when idle: cas." in text
+        assert "not asked: dan." in text
+
+    look(browser, scene, small(nodes=nodes, requests=[REQUEST | {"model": "m"}]))
+
+
+def test_cards_show_no_zero_and_blame_no_ledger_while_the_statement_is_read(browser):
+    trade = {"sales": 0, "purchases": 0}
+    me = small()["me"] | {"trade": trade, "statement": None, "credit": {"line": 500, "owed": 7.9}}
+    statement = {"balance": "+0.24", "outlay": "1", "alone": "2", "sold": "12", "bought": "3"}
+
+    async def scene(page, feed, _):
+        for nodes in (small()["nodes"], small()["nodes"][:1]):  # after a restart, the peers may be gone
+            await show(page, small(me=me, nodes=nodes))
+            text = await page.text_content("#tiles")
+            assert "Balance of trade\u2013reading the statement" in text and "Requests sold\u2013reading the statement" in text
+            await show(page, small(me=me | {"statement": statement}, nodes=nodes))
+            assert "Requests sold123 bought" in await page.text_content("#tiles")
+        await show(page, small(me=me | {"ledger": {"is_away": True}}))
+        assert "waiting for the ledger" in await page.text_content("#tiles")
+
+    look(browser, scene, small())
+
+
+def test_a_node_without_live_peers_says_so_and_folds_its_training_command(browser):
+    ann, ben = small()["nodes"]
+    version = {"name": "ppo_x", "checksum": "abc", "reproduce": "python train.py seed=1"}
+
+    async def scene(page, feed, _):
+        assert "no peer is alive" in await page.inner_text("#tiles")
+        assert "train.py" not in await page.inner_text("main")
+        await page.click("#versions summary")
+        await show(page, snapshot | {"me": snapshot["me"] | {"policy_warnings": ["a new one"]}})
+        assert version["reproduce"] in await page.inner_text("main")
+
+    snapshot = small(nodes=[ann, ben | {"status": "gone"}], me=small()["me"] | {"policy_version": version})
+    look(browser, scene, snapshot)
+
+
 # -- with real nodes
 
 
@@ -944,7 +1044,7 @@ def test_the_key_is_asked_for_once_stays_out_of_urls_and_is_asked_for_again_afte
     runner, program = browser
     keys = tmp_path / "keys"
     line = f"{hashlib.sha256(b'sesame').hexdigest()} ann -"
-    keys.write_text(f"{line} -\n")
+    keys.write_text(f"{line} - - - operator\n")
     hold, urls = asyncio.Event(), []
 
     async def scene():
@@ -981,13 +1081,66 @@ def test_the_key_is_asked_for_once_stays_out_of_urls_and_is_asked_for_again_afte
 
 
 @pytest.mark.long
+def test_a_users_key_shows_only_its_usage_and_can_be_changed(browser, tmp_path):
+    runner, program = browser
+    keys = tmp_path / "keys"
+    users = {"ann": "ann -", "bob": "bob -", "root": "root operator"}
+
+    def write_keys():
+        rows = [(hashlib.sha256(key.encode()).hexdigest(), *user.split()) for key, user in users.items()]
+        keys.write_text("".join(f"{digest} {name} - - - - {role}\n" for digest, name, role in rows))
+
+    async def sign_out(page):
+        async with page.expect_navigation():
+            await page.click("#sign-out")
+        await until(page, "$('news').dataset.state === 'locked'")
+        assert await page.evaluate("Object.values(sessionStorage).join('') + $('usage').innerText + $('tiles').textContent") == ""
+
+    async def scene():
+        async with (
+            Engine() as engine,
+            running_nodes(tmp_path, [engine], api={"keys_file": str(keys)}) as nodes,
+            page_at(program, nodes.urls[0]) as page,
+        ):
+            for key in (b"ann", b"bob", b"bob"):
+                await nodes.ask(headers=[(b"authorization", b"Bearer " + key), (b"x-request-id", b"of-" + key)])
+            await enter_key(page, "root")
+            await until(page, "$('requests').textContent.includes('of-bob')")
+            await sign_out(page)
+
+            await enter_key(page, "ann")
+            await until(page, "$('usage').querySelector('[data-label=Served]')?.textContent === '1'")
+            text = await page.inner_text("body")
+            assert "Usage of ann" in text and "--operator" in text
+            assert "bob" not in await page.text_content("body") and await page.is_hidden("main")
+            async with page.expect_response("**/usage?since=*-01") as reply:
+                await page.select_option("#period", "month")
+            assert (await reply.value).ok
+            await page.set_viewport_size({"width": 320, "height": 640})
+            assert await page.evaluate("$('usage').getBoundingClientRect().right") <= 320
+
+            users["ann"] = "ann operator"
+            write_keys()
+            await until(page, "now && $('mine').hidden")
+            users["ann"] = "ann -"
+            write_keys()
+            await until(page, "usage?.key === 'ann'")
+            assert await page.is_hidden("main")
+            await sign_out(page)
+
+    write_keys()
+    runner.run(scene())
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("is_invite_only", [False, True])
-def test_the_card_shows_the_statements_balance_also_after_a_restart(browser, tmp_path, capsys, is_invite_only):
+def test_the_card_shows_the_statements_balance_and_counts_also_after_a_restart(browser, tmp_path, capsys, is_invite_only):
     runner, program = browser
 
-    async def check(nodes, at, balance):
+    async def check(nodes, at, balance, counts):
         async with page_at(program, nodes.urls[at]) as page:
             await until(page, f"$('tiles').textContent.includes('Balance of trade{balance}outlay')")
+            assert f"Requests sold{counts}" in await page.text_content("#tiles")
         assert (
             re.search(r"balance against that +(\S+)", await run_command(capsys, "statement", "--data-dir", nodes.data_dirs[at]))[1]
             == balance
@@ -1005,12 +1158,12 @@ def test_the_card_shows_the_statements_balance_also_after_a_restart(browser, tmp
             )
             await nodes.until(nodes.bob_buys)
             await settled(nodes)
-            await check(nodes, 0, "+9.00")
+            await check(nodes, 0, "+9.00", "10 bought")
             await nodes.tell(1, signal.SIGKILL)
             if is_invite_only:  # the member then has only its copy of the ledger
                 await nodes.tell(0, signal.SIGKILL)
             await nodes.revive(1)
-            await check(nodes, 1, "-9.00")
+            await check(nodes, 1, "-9.00", "01 bought")
 
     runner.run(scene())
 
@@ -1032,8 +1185,10 @@ def test_a_paused_engine_is_off_at_its_node_and_at_a_peer_unless_it_still_runs(b
             page_at(program, nodes.urls[1]) as peer,
         ):
             await until_shown(peer, "at 1 of 1 peers")
+            await until(peer, "[...$('nodes').tBodies[0].rows].every((row) => row.cells[7].textContent === 'stub')")
             assert "still runs" in await command(nodes.data_dirs[0], "pause", None)
             await until_shown(own, "n0 this nodepaused, still runs0%", "1 of 1 here, 1 paused but still on")
+            await until_shown(own, "runs: it is paused, but its settings do not say how to stop it")
             mine.end()
             await until_shown(own, "n0 this nodeoff: paused0%", "0 of 1 here")
             await until_shown(peer, "n0off: not serving0%", "at 0 of 1 peers")
