@@ -49,6 +49,7 @@ from live_bridge.observability.usage_store import COUNTS, SAVE_S, UsageError, Us
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.scheduler.events import RequestFinished
+from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.statement import period_of
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.answer_lengths import SURVEY_S
@@ -61,7 +62,11 @@ _UNREAD = RequestInfo(0, 0, stream=False, model="", most=0, tier=0)
 def _counted_prompt(job: InFlightRequest) -> int:
     """Return the tokens of a prompt as its engine has counted them, or else the estimate."""
     tokens = job.prompt_tokens or job.facts.prompt
-    return min(tokens, len(job.body) + TEMPLATE_TOKENS) if job.executor else tokens
+    plain_limit = len(job.body) + TEMPLATE_TOKENS
+    if not job.executor or tokens <= plain_limit:
+        return tokens
+    bounds = bounds_of(job.path, job.body, job.facts, job.restricted or frozenset())  # a peer can claim any count
+    return min(tokens, max(bounds.prompt.limit, plain_limit) if bounds.has_unseen_prompt else plain_limit)
 
 
 def _charge(outcome: RequestOutcome, job: InFlightRequest) -> None:

@@ -1,68 +1,198 @@
-"""`live_bridge usage`: who has used a node, by API key and model, since its start."""
+"""`live_bridge usage`: what each API key was served in a period, and its share of the owner's outlay."""
 
 import argparse
 import asyncio
-from collections import Counter, defaultdict
+import sys
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import closing, suppress
+from decimal import Decimal
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import urlencode
 
-from prometheus_client.parser import text_string_to_metric_families
+from pydantic import BaseModel, NonNegativeInt, ValidationError
+from rich.cells import cell_len
 
-from live_bridge.config import NodeSettings
+from live_bridge.config import NodeSettings, is_pool, is_url, load_terms
 from live_bridge.errors import UserError
 from live_bridge.http.types import HttpError
+from live_bridge.ledger.rate import own_rate
+from live_bridge.node import control
 from live_bridge.node.command_client import KEY_VARIABLE, command_client, node_url
-from live_bridge.node.control import add_node_arguments
 from live_bridge.node.stored_settings import command_settings
-from live_bridge.tables import attainment_text, print_table, printable
+from live_bridge.observability.usage_store import COUNTS, Rows, describe_damage, read_usage
+from live_bridge.tables import csv_text, print_csv, printable
+from live_bridge.trade import statement
+from live_bridge.trade.books import Books
+from live_bridge.trade.pool import Use
+from live_bridge.trade.worth import money_format
 
-MOST_BYTES = 64 << 20
-HEAD = ("key", "model", "requests", "in time", "by peers", "prompt tokens", "answer tokens")
+MAX_BYTES = 256 << 20
+
+
+class _Row(BaseModel):
+    key: str
+    model: str
+    served: NonNegativeInt
+    refused: NonNegativeInt
+    in_time: NonNegativeInt
+    late: NonNegativeInt
+    by_peers: NonNegativeInt
+    prompt_tokens: NonNegativeInt
+    output_tokens: NonNegativeInt
+
+
+class _Answer(BaseModel):
+    rows: list[_Row]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "url", nargs="?", metavar="URL", help=f"of a node, which gets the API key in {KEY_VARIABLE} (default: the own node)"
     )
-    add_node_arguments(parser)
+    parser.add_argument(
+        "--by", default="key,model", choices=("key,model", "key"), metavar="key", help="add up the models of each key"
+    )
+    statement.add_period_arguments(parser)
+    statement.add_csv_arguments(parser)
+    control.add_node_arguments(parser)
 
 
 def run(args: argparse.Namespace) -> int:
+    since, until = statement.parse_period(args)
     settings = command_settings(args.config, args.data_dir)
-    rows = table(asyncio.run(_read(settings, (args.url or node_url(settings)).rstrip("/"))))
-    print_table([HEAD, *rows], text_columns=2)
+    outlay = None
+    if args.url:
+        if not is_url(args.url):
+            raise UserError(f"command line: URL must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
+        rows = asyncio.run(_ask(settings, args.url.rstrip("/"), args.since, args.until))
+    else:
+        data_dir = statement.node_folder(args, settings)
+        rows = asyncio.run(ask_own_node(settings, data_dir, args.since, args.until))
+        if rows is None:
+            rows = read_usage(data_dir, since, until)
+        if damage := describe_damage(data_dir):
+            sys.stderr.write(f"warning: {damage}\n")
+        try:
+            outlay = asyncio.run(_outlay(args.config, settings, data_dir, since, until))
+        except UserError as error:
+            sys.stderr.write(f"the outlay is unknown: {error}\n")
+    by = args.by.split(",")
+    head = [*by, *COUNTS, "outlay"]
+    lines = share_outlay(rows, outlay, has_models=len(by) > 1)
+    if args.csv or args.excel:
+        body = [[csv_text(printable(name)) for name in line.names] + _figures(line) for line in lines]
+        print_csv([head, *body], has_byte_order_mark=args.excel)
+    else:
+        _print_table(head, lines, len(by), outlay)
     return 0
 
 
-async def _read(settings: NodeSettings, url: str) -> str:
-    """Read the metrics of a node.
-
-    errors   UserError
-    """
+async def _ask(settings: NodeSettings, url: str, since: str | None, until: str | None) -> Rows:
+    query = urlencode({"since": since or "", "until": until or ""})
     async with command_client(settings, url) as client:
         try:
-            with await client.request("GET", f"{url}/metrics", first_byte_timeout_s=10.0) as reply:
-                text = (await reply.body(MOST_BYTES)).decode()
-                if reply.status == 403:
-                    raise UserError(f"{url}/metrics: refuses the request: {printable(text[:300])}")
+            with await client.request("GET", f"{url}/usage?{query}", first_byte_timeout_s=30.0) as reply:
+                body = await reply.body(MAX_BYTES)
         except HttpError as error:
-            raise UserError(f"{error}; is the node running? Pass its URL as the argument") from None
-    if "wwwserve_key_requests" not in text:
-        raise UserError(f"{url}/metrics: has no usage; is this a node of this version?")
-    return text
+            raise UserError(f"{error}; is the node running? Without a URL, this command reads its data folder") from None
+    if reply.status not in (200, 404):
+        raise UserError(f"{url}/usage: refuses the request: {printable(body[:400].decode(errors='replace'))}")
+    try:
+        rows = _Answer.model_validate_json(body).rows
+    except ValidationError:
+        raise UserError(f"{url}/usage: has no usage; is this a node of this version?") from None
+    return {(row.key, row.model): [getattr(row, name) for name in COUNTS] for row in rows}
 
 
-def table(metrics: str) -> list[tuple[str, ...]]:
-    """Return a row for each key and model, the greatest use first. Abandoned requests are neither in time nor late."""
-    found: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    for family in text_string_to_metric_families(metrics):
-        if family.name in {"wwwserve_key_requests", "wwwserve_key_tokens"}:
-            for sample in family.samples:
-                used = found[sample.labels["key"], sample.labels["model"]]
-                for name in ("result", "provider", "type"):
-                    used[sample.labels.get(name, "")] += round(sample.value)
-    rows = []
-    for (key, model), used in sorted(found.items(), key=lambda item: -item[1]["prompt"] - item[1]["completion"]):
-        ended = used["attained"] + used["missed"]
-        in_time = attainment_text(used["attained"] / ended) if ended else "-"
-        counts = used["self"] + used["peer"], in_time, used["peer"], used["prompt"], used["completion"]
-        rows.append((key or "-", model, *map(str, counts)))
-    return rows
+async def ask_own_node(settings: NodeSettings, data_dir: Path, since: str | None, until: str | None) -> Rows | None:
+    """Have the folder's node save its usage, and return that; None if it does not run. Another node may have its port by now."""
+    with suppress(UserError):
+        await control.command(data_dir, "address")
+        return await _ask(settings, node_url(settings), since, until)
+    return None
+
+
+async def _outlay(config: Path | None, settings: NodeSettings, data_dir: Path, since: str, until: str) -> Decimal:
+    """Return the total outlay with the digits that the statement prints. A pool has no statement, and only GPU costs."""
+    with closing(Books(data_dir)) as books:
+        try:
+            read = await statement.read_statement(settings, data_dir, books, since, until)
+        except UserError:
+            settings = command_settings(config, data_dir, ("market", "capacity.miss_cost"))
+            if not is_pool(load_terms(settings.market)):
+                raise
+            cost = Use.from_books(books, since, until, own_rate(settings, with_policy=True)).gpu_cost
+            return Decimal(format(cost, money_format([cost])).replace(",", ""))
+        rate = await statement.network_rate(config, data_dir, read.genesis)
+        if not rate:
+            raise UserError(f"{data_dir} lacks the network's rate; start the node, or name its --config")
+        return Decimal(read.figures(rate)["outlay"].replace(",", ""))
+
+
+def split(amount: int, weights: Sequence[int]) -> list[int]:
+    """Split an amount in proportion. What rounding down leaves goes to the largest remainders, and of equal ones to the first."""
+    total = sum(weights)
+    if not total:
+        return [0] * len(weights)
+    parts = [divmod(abs(amount) * weight, total) for weight in weights]
+    left = abs(amount) - sum(whole for whole, _ in parts)
+    raised = set(sorted(range(len(parts)), key=lambda index: -parts[index][1])[:left])
+    sign = -1 if amount < 0 else 1
+    return [sign * (whole + 1 if index in raised else whole) for index, (whole, _) in enumerate(parts)]
+
+
+class Line(NamedTuple):
+    names: tuple[str, ...]  # key, and model
+    counts: Sequence[int]  # COUNTS
+    outlay: Decimal | None
+
+
+def _tokens(counts: Sequence[int]) -> int:
+    return counts[-2] + counts[-1]
+
+
+def _sums(rows: Iterable[Sequence[int]]) -> list[int]:
+    return [sum(column) for column in zip([0] * len(COUNTS), *rows, strict=True)]
+
+
+def share_outlay(rows: Rows, outlay: Decimal | None, *, has_models: bool) -> list[Line]:
+    """Split the outlay by tokens, first among keys and then among each key's models. The greatest use comes first."""
+    by_key: defaultdict[str, dict[str, Sequence[int]]] = defaultdict(dict)
+    for (key, model), counts in sorted(rows.items(), key=lambda row: (-_tokens(row[1]), row[0])):
+        by_key[key][model] = counts
+    totals = sorted(((key, _sums(models.values())) for key, models in by_key.items()), key=lambda row: (-_tokens(row[1]), row[0]))
+    unit = Decimal(1).scaleb(int(outlay.as_tuple().exponent)) if outlay is not None else None
+    amounts = split(int(outlay / unit) if outlay and unit else 0, [_tokens(counts) for _, counts in totals])
+    lines = []
+    for (key, total), amount in zip(totals, amounts, strict=True):
+        parts: dict[tuple[str, ...], Sequence[int]] = {(key,): total}
+        if has_models:
+            parts = {(key, model): counts for model, counts in by_key[key].items()}
+        shares = split(amount, [*map(_tokens, parts.values())]) if len(parts) > 1 else [amount]
+        lines += [Line(*part, share * unit if unit else None) for part, share in zip(parts.items(), shares, strict=True)]
+    if outlay and not any(amounts):  # nobody was served, so it stays with the owner
+        lines.append(Line(("", "") if has_models else ("",), _sums(()), outlay))
+    return lines
+
+
+def _figures(line: Line) -> list[str]:
+    return [*map(str, line.counts), "" if line.outlay is None else f"{line.outlay:f}"]
+
+
+def _print_table(head: list[str], lines: list[Line], text_columns: int, outlay: Decimal | None) -> None:
+    """Align the cells here, since `print_table` takes seconds for 10,000 rows."""
+    total = Line(("total", " ")[:text_columns], _sums(line.counts for line in lines), outlay)
+    rows = [head, *([printable(name) or "-" for name in line.names] + _figures(line) for line in (*lines, total))]
+    columns = []
+    for index, cells in enumerate(zip(*rows, strict=True)):
+        if index < text_columns:
+            width = max(map(cell_len, cells))
+            columns.append([cell + " " * (width - cell_len(cell)) for cell in cells])
+        else:
+            width = max(map(len, cells))
+            columns.append([(cell or "-").rjust(width) for cell in cells])
+    sys.stdout.writelines("  ".join(cells) + "\n" for cells in zip(*columns, strict=True))
+    if outlay is not None:
+        sys.stdout.write("outlay: in the currency of cost_per_hour, split in proportion to prompt plus output tokens\n")

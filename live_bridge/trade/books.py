@@ -104,9 +104,9 @@ def day_of(unix_s: float) -> str:
     return time.strftime("%Y-%m-%d", time.gmtime(unix_s))
 
 
-def backup(data_dir: Path, folder: Path) -> None:
-    """Copy a node's books, if it has any, also while it runs."""
-    source, target = data_dir / FILE, folder / FILE
+def backup(data_dir: Path, folder: Path, name: str = FILE) -> None:
+    """Copy a node's books or another of its databases, if that exists, also while the node runs."""
+    source, target = data_dir / name, folder / name
     if not source.exists():
         return
     try:

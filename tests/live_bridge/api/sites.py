@@ -9,10 +9,12 @@ from typing import NamedTuple
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from live_bridge.api.owner_key import owner_key
 from live_bridge.http.client import HttpClient
 from live_bridge.node.command_client import CommandClient
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.node import Node
+from live_bridge.observability.usage_store import COUNTS
 from live_bridge.scheduler.events import RequestFinished
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import EVENTS, JSON, NEVER, PATIENCE_S, Engine, RunningNodes, market_file
@@ -33,9 +35,9 @@ class Row(NamedTuple):
 ROWS = {
     "served": Row("success", 200, FORECAST, "attained", teaches=True),
     "closed": Row("cancelled", 200, WORK_DONE, "abandoned"),
-    "refused by the node": Row("rejected", 429, NO_DEMAND, "abandoned"),
-    "refused by the engine": Row("rejected", 400, NO_DEMAND, "abandoned"),
-    "own fault": Row("rejected", 500, NO_DEMAND, "abandoned"),
+    "refused by the node": Row("rejected", 429, NO_DEMAND, "rejected"),
+    "refused by the engine": Row("rejected", 400, NO_DEMAND, "rejected"),
+    "own fault": Row("rejected", 500, NO_DEMAND, "rejected"),
     "failed by the engine": Row("failed", 500, FORECAST, "missed"),
     "lack of capacity": Row("overloaded", 429, FORECAST, "missed"),
     "late": Row("success", 200, FORECAST, "missed", teaches=True),
@@ -116,6 +118,12 @@ class Site:
             for name, labels, value, *_ in family.samples:
                 sums[name.removeprefix("wwwserve_"), labels.get("outcome") or labels.get("result") or labels.get("type")] += value
         return sums
+
+    async def usage(self):
+        """Return the sums of GET /usage."""
+        with await self.client.request("GET", self.url + "/usage", [(b"x-api-key", owner_key(self.node.identity))]) as reply:
+            rows = json.loads(await reply.body(1 << 20))["rows"]
+        return Counter({name: sum(row[name] for row in rows) for name in COUNTS})
 
     def prompts_learned(self):
         return [one[2] for one in self.node.completions.sizer.estimator.to_json()[1].values()]

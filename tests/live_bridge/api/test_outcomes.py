@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+from collections import Counter
 from itertools import count, product
 
 import pytest
@@ -39,6 +40,7 @@ from tests.live_bridge.real_nodes import JSON, PATIENCE_S, whole
 
 ROUTES = [*product((CHAT, TEXT, MESSAGES, RESPONSES), (False, True)), ("/v1/embeddings", False), (RERANK, False)]
 SERIAL = count()
+EXCUSED = ("abandoned", "rejected")
 
 
 @pytest.fixture
@@ -82,6 +84,7 @@ async def check_row(origin, executor, name, path, stream, spans, caplog):
     for one in origin.finished, executor.finished, spans, caplog:
         one.clear()
     counters, prompts, measurements = origin.counters(), origin.prompts_learned(), executor.measurements()
+    usage = await origin.usage()
     assert await ask(origin, executor, path, stream, client_id) in (None, (row.status, client_id))
     (span,) = await until(lambda: [one for one in spans.get_finished_spans() if one.kind is SpanKind.SERVER])
     await until(lambda: not executor.node.runner.jobs)
@@ -91,7 +94,7 @@ async def check_row(origin, executor, name, path, stream, spans, caplog):
     assert record["outcome"] == span.attributes.get("error.type", "success") == row.outcome
     assert span.attributes["wwwserve.request_id"] == record["id"]
     expected = {("requests_total", row.outcome): 1, ("key_requests_total", row.result): 1}
-    expected |= {} if row.result == "abandoned" else {("slo_requests_total", row.result): 1}
+    expected |= {} if row.result in EXCUSED else {("slo_requests_total", row.result): 1}
     assert {key: value for key, value in added.items() if key[0] != "key_tokens_total"} == expected
     lines = [one for one in caplog.records if getattr(one, "request", "") == record["id"]]
     assert {(one.client_id, one.outcome) for one in lines} == (set() if row.outcome == "success" else {(client_id, row.outcome)})
@@ -99,6 +102,17 @@ async def check_row(origin, executor, name, path, stream, spans, caplog):
     traced = span.attributes.get("gen_ai.usage.input_tokens"), span.attributes.get("gen_ai.usage.output_tokens")
     assert traced == (record["prompt_tokens"], record["output_tokens"])
     assert added["key_tokens_total", "completion"] == (record["output_tokens"] or 0)
+    is_served = row.status == 200
+    assert bool(added["key_tokens_total", "prompt"]) == is_served
+    assert await origin.usage() - usage == Counter(
+        served=is_served,
+        refused=not is_served,
+        in_time=name == "served",
+        late=name == "late",
+        by_peers=is_served and origin is not executor,
+        prompt_tokens=added["key_tokens_total", "prompt"],
+        output_tokens=added["key_tokens_total", "completion"],
+    )
     is_scheduled = record["reason"] != "unscheduled" and name != "refused by the node"
     if row.teaches:
         assert traced == (added["key_tokens_total", "prompt"], ANSWER) == (PROMPT, ANSWER)
@@ -109,7 +123,7 @@ async def check_row(origin, executor, name, path, stream, spans, caplog):
     assert len(origin.finished) == is_scheduled
     for event in origin.finished:
         assert demand_of(event) == row.demand
-        assert event.is_excused == (row.result == "abandoned")
+        assert event.is_excused == (row.result in EXCUSED)
         assert (event.is_missed or event.latency_s > SLO_S) == (row.result == "missed")
         assert bool(event.billed_micro) <= (origin is not executor and row.outcome in ("success", "cancelled"))
     if is_scheduled and origin is not executor:

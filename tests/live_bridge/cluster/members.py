@@ -138,7 +138,7 @@ class Member:
         """Return the rows and the notes of `live_bridge statement` for a month."""
         period = statement.parse_period(argparse.Namespace(since=month, until=month))
         with closing(Books(self.data_dir)) as books:
-            result = await statement._read(command_settings(None, self.data_dir), self.data_dir, books, *period)
+            result = await statement.read_statement(command_settings(None, self.data_dir), self.data_dir, books, *period)
             columns = "model", "peer", *statement.COUNTS, *statement.MONEY
             return [dict(zip(columns, row, strict=True)) for row in result.rows(columns[:2])], result.notes()
 
