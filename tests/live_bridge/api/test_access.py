@@ -170,8 +170,7 @@ async def test_a_key_that_leaves_the_file_stops_working_without_a_signal(tmp_pat
 
 
 async def test_a_node_without_keys_answers_no_rebound_name(tmp_path):
-    async with site(tmp_path, **{"api.keys_file": None}, **LONE) as one:
-        one.node.router._is_closed = True
+    async with site(tmp_path, market=None, **{"api.keys_file": None}, **LONE) as one:
         for path in *PRIVATE, "/", "/ledger/v1/accounts":
             assert [await get(one, path, host=host) for host in (b"evil.example:9000", b"localhost:9000")] == [403, 200]
         assert [await get(one, path, host=b"llm.example.org") for path in ("/ready", "/v1/models")] == [200, 200]
