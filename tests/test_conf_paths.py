@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.config import merged_settings
+from live_bridge.config import read_settings
 from live_bridge.node.deployment.setup import node_settings
 from wwwserve.conf import load
 
@@ -37,7 +37,7 @@ def test_paths_of_a_node_start_at_its_file(tmp_path, monkeypatch):
         log: {file: ~/node.log}
         engines: [{url: "http://a:1", profile: gpu.yaml, start_command: [./start.sh, ./start.sh]}]
     """
-    settings = merged_settings(write(etc / "node.yaml", text), {"tls.ca_file": "users.keys"})
+    settings = read_settings(write(etc / "node.yaml", text), {"tls.ca_file": "users.keys"})
     engine = settings.per_engine()[0].engine
     paths = [settings.data_dir, settings.market, settings.policy, settings.api.keys_file, engine.profile]
     assert paths == [str(etc / name) for name in ("state", "terms.yaml", "mine:x-x-4", "users.keys", "gpu.yaml")]

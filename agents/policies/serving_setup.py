@@ -73,6 +73,7 @@ class PolicyCard:
     price_check: Callable[[str], bool] | None = None  # whether the policy of a name sets prices; None = it does not
     reserve: str | None = None  # the advised one
     bare_export: Training | None = None  # only the terms of a card that has no scenario
+    is_default_provider: bool = False
 
     @classmethod
     def read(cls, policy: str) -> Self:
@@ -83,7 +84,7 @@ class PolicyCard:
         fleet = None if training else config_in(card)
         is_bare = card and not (training or fleet) and card["observation"]["version"] != FLEET_VERSION
         bare = Training({}, asdict(trained_terms(card)), is_selfish=True) if is_bare else None
-        return cls(policy, training, fleet, sets_prices, advice_of(card).reserve, bare)
+        return cls(policy, training, fleet, sets_prices, advice_of(card).reserve, bare, folder in map(folder_of, NODE_POLICIES))
 
     @property
     def game(self) -> Training | None:
@@ -106,7 +107,7 @@ class PolicyCard:
     @property
     def is_served_as_trained(self) -> bool:
         """The default of `capacity.as_trained`. The default provider is made for a node's limits, and others hand over to it."""
-        return bool(self.training or self.fleet_training) and folder_of(self.name) not in map(folder_of, NODE_POLICIES)
+        return bool(self.training or self.fleet_training) and not self.is_default_provider
 
 
 @dataclass(frozen=True)
@@ -125,19 +126,23 @@ class Setup:
     settings: dict[str, Any] = field(default_factory=dict)  # to add, by full key: a node's, or a scenario's for a local market
     training: Training | None = None  # whose market and scenario the command follows
     adviser: PolicyCard | None = None  # whose advised reserve all policies of a local market get
-    trades: bool = True  # False = the node is on its own
-    patient_tiers: frozenset[str] = frozenset()  # whose objectives come from the card: they guide, and are no deadlines
-    is_cost_stated: bool = False  # by the owner, so it is in the owner's currency
-    has_had_peers: bool = False  # in this data folder
+    is_provider: bool = False  # of a node
 
 
 def node_setup(
-    card: PolicyCard | None, given: Mapping[str, Any], market: MarketChoice, *, trades: bool = True, engines: Engines = Engines()
+    card: PolicyCard | None,
+    given: Mapping[str, Any],
+    market: MarketChoice,
+    *,
+    terms: MarketConfig | None = None,
+    trades: bool = True,
+    engines: Engines = Engines(),
 ) -> Setup:
     """Return the settings that a node's owner has left open.
 
     card     of the policy that the owner has named
     given    the owner's settings by full key, which always win
+    terms    of `market`; None = read them
     trades   False = the node is on its own, so it is no provider unless its owner sets the cost of a miss
     errors   ConfigError
     """
@@ -146,15 +151,16 @@ def node_setup(
         settings[AS_TRAINED] = card is not None and card.is_served_as_trained
         given = {**given, **settings}
     followed = (card.training or card.fleet_training) if card and given[AS_TRAINED] else None
-    terms = market.applied_to(followed.terms if followed and market.source == "card" else read_terms(market.name))
-    settings |= _role(card, terms, given, engines, trades=trades)
-    is_provider = MISS_COST in settings or bool(given.get(MISS_COST))
+    terms = market.applied_to(followed.terms if followed and market.source == "card" else terms or read_terms(market.name))
+    is_provider = runs_as_provider(card, terms, given, trades=trades)
+    if is_provider:
+        settings |= _provider_goal(card, terms, given, engines)
     if "decision_interval_s" not in given and (engines.may_release or is_provider):
         settings["decision_interval_s"] = ELASTIC_INTERVAL_S
     if card and followed:
         trained = _trained_settings(card, followed, terms, given, engines, is_provider=is_provider)
         settings |= {key: value for key, value in trained.items() if not _is_given(key, given)}
-    return Setup(market, terms, settings, followed, trades=trades)
+    return Setup(market, terms, settings, followed, is_provider=is_provider)
 
 
 def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
@@ -169,23 +175,32 @@ def _is_given(key: str, given: Mapping[str, Any]) -> bool:
     return key in given or key.partition(".")[0] in given
 
 
-def _role(
-    card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any], engines: Engines, *, trades: bool
-) -> dict[str, Any]:
-    """Give a provider of an elastic market the cost of a miss that its policy was trained with, and a target.
+def runs_as_provider(card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any], *, trades: bool) -> bool:
+    """Decide whether a node competes for its owner. An owner who states what a miss is worth has decided it."""
+    if given.get(MISS_COST) or given.get(MISS_WORTH):
+        return bool(given.get(MISS_COST))
+    if not (trades and terms.elastic):
+        return False
+    return bool(_training_as_provider(card, given) or (terms.payment and (card is None or card.sets_prices)))
+
+
+def _training_as_provider(card: PolicyCard | None, given: Mapping[str, Any]) -> Training | None:
+    training = card.training if card else None
+    return training if training and training.is_elastic and (training.is_selfish or given.get(AS_TRAINED)) else None
+
+
+def _provider_goal(card: PolicyCard | None, terms: MarketConfig, given: Mapping[str, Any], engines: Engines) -> dict[str, Any]:
+    """Give a provider the cost of a miss that its policy was trained with, and a target.
 
     Its only engine may be released, unless the operator has named a target. Without any target, it has no other limits either.
     """
-    as_trained, training = given.get(AS_TRAINED), card.training if card else None
     settings: dict[str, Any] = {}
-    if trades and terms.elastic and not (given.get(MISS_WORTH) or given.get(MISS_COST)):
-        if training and training.is_elastic and (training.is_selfish or as_trained):
-            settings[MISS_COST] = training.weights.miss_cost
-        elif terms.payment and (card is None or card.sets_prices):
-            settings[MISS_COST] = default_miss_cost(terms)
-    if given.get(TARGET) or not (settings or given.get(MISS_COST)):
+    if not given.get(MISS_COST):
+        training = _training_as_provider(card, given)
+        settings[MISS_COST] = training.weights.miss_cost if training else default_miss_cost(terms)
+    if given.get(TARGET):
         return settings
-    if settings or as_trained:
+    if settings or given.get(AS_TRAINED):
         settings[TARGET] = TARGET_ATTAINMENT
     if engines.count == 1:
         lifted = {"min_running": 0} if TARGET in settings else NO_LIMITS

@@ -17,7 +17,7 @@ from benchmarks.harm.parsers import ParsingEngineServer
 from benchmarks.harm.situations import OBJECTIVES, Flow, Situation
 from benchmarks.virtual_loop import ThreadlessLoop
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, load_profile
+from live_bridge.config import load_profile
 from live_bridge.engine.fake.server import SPREAD
 from live_bridge.event_loop import run_loop
 from live_bridge.execution.answer_events import EVENT, has_output
@@ -27,6 +27,7 @@ from live_bridge.http.server import HttpServer
 from live_bridge.http.types import JSON, Limits
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.node import Node
+from live_bridge.node_plan import NodePlan
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.plan.fleet import slowed
 
@@ -47,7 +48,7 @@ class _InlineLoop(ThreadlessLoop):
 
 
 class Users:
-    def __init__(self, client: HttpClient, node_url: str, settings: NodeSettings, *, is_paced: bool) -> None:
+    def __init__(self, client: HttpClient, node_url: str, settings: NodePlan, *, is_paced: bool) -> None:
         self._client, self._node_url, self._settings = client, node_url, settings
         self._token = " ab" if is_paced else " abc"
         self._fields: dict[str, Any] = {"model": MODEL}

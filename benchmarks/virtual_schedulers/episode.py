@@ -6,10 +6,10 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.virtual_schedulers.network import Network, Node, Outcome
-from live_bridge.config import NodeSettings
 from live_bridge.engine.limits import limits_for, scheduler_config
 from live_bridge.engine.reserve import query_reserve, reserve_model_for
 from live_bridge.execution.sizes import Size, SizeEstimator, Source
+from live_bridge.node_plan import NodePlan
 from live_bridge.peers.delegation_server import DOUBT_S
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of, standby_for
@@ -32,7 +32,7 @@ from wwwserve.market.rng import derive_key
 
 
 class Provider(Node):
-    def __init__(self, network: Network, episode: Episode, settings: NodeSettings) -> None:
+    def __init__(self, network: Network, episode: Episode, settings: NodePlan) -> None:
         index = len(network.nodes)
         key = derive_key(episode.seed, index)
         config = scheduler_config(settings, network.terms, me=str(index), key=key, incarnation=1)
@@ -45,7 +45,7 @@ class Provider(Node):
         self._executing: dict[str, tuple[float, str]] = {}  # since when, and at which peer
         self._policy = load_policy(settings.policy, settings.decision_interval_s, key & 0x7FFF_FFFF)
         self._policy.adapt(network.terms)
-        self._reserve = reserve_model_for(settings)
+        self._reserve = reserve_model_for(settings, settings.capacity.load_reserve())
         may_hand_over = settings.capacity.as_trained and settings.reserve_target
         self._standby = standby_for(self._policy, network.terms) if may_hand_over else None
         self._drift: InputDrift | None = None

@@ -7,19 +7,20 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import DESCRIPTION_FILE, OF_ALL_ENGINES, NodeSettings, defaults, engine_profile
+from live_bridge.config import DESCRIPTION_FILE, OF_ALL_ENGINES, defaults, engine_profile
 from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
-from live_bridge.node.deployment.setup import ROUTER_POLICY
+from live_bridge.node_plan import NodePlan
 from live_bridge.private_files import write_private
 from live_bridge.variables import as_written
 from wwwserve.agents.policies.registry import names_path
 from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.conf import YAML, with_value
+from wwwserve.games import QUOTES
 from wwwserve.hardware.roofline import absolute, is_description
 from wwwserve.reserve_model import NAMED_RESERVES
 
-UNSTATED = {"policy": ROUTER_POLICY, AS_TRAINED: False}
+UNSTATED = {"policy": QUOTES.policy, AS_TRAINED: False}
 """What a description means by leaving out these settings."""
 _PATHS = {"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"}
 
@@ -34,7 +35,7 @@ class DescriptionFile:
         self._engines: dict[EngineController, dict[str, Any]] = {}
         self._saved: dict[str, Any] = {}
 
-    def configure(self, settings: NodeSettings, engines: list[EngineController]) -> None:
+    def configure(self, settings: NodePlan, engines: list[EngineController]) -> None:
         self._settings = describe_settings(settings)
         self._engines = {}
         self.add(engines)
@@ -54,20 +55,20 @@ class DescriptionFile:
             write_private(self._path, orjson.dumps(description).decode())
 
 
-def describe_settings(settings: NodeSettings) -> dict[str, Any]:
+def describe_settings(settings: NodePlan) -> dict[str, Any]:
     """Return the settings that differ from the defaults, with absolute paths and without secrets. They list no engines."""
-    values: dict[str, Any] = asdict(settings) | {"join": settings.join_urls, "engines": []}
+    values: dict[str, Any] = settings.as_dict() | {"join": settings.join_urls, "engines": []}
     values["engine"] = {key: values["engine"][key] for key in OF_ALL_ENGINES if key != "replicas"}
     usual = defaults()
     for key, value in UNSTATED.items():
         usual = with_value(usual, key, value)
-    if settings.setup and settings.setup.market.source != "given":  # the folder has these terms
+    if settings.market_choice.source != "given":  # the folder has these terms
         del values["market"]
     described: dict[str, Any] = as_written(_changed(values, usual) | {"data_dir": str(Path(settings.data_dir).absolute())})
     return described
 
 
-def describe_engine(settings: NodeSettings) -> dict[str, Any]:
+def describe_engine(settings: NodePlan) -> dict[str, Any]:
     """Describe `settings.engine`; `entry` is what a list under `engines` needs for it."""
     engine = settings.engine
     own = {key: value for key, value in asdict(engine).items() if key not in (*OF_ALL_ENGINES, "number")}

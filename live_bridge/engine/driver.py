@@ -11,12 +11,13 @@ from itertools import count
 
 import orjson
 
-from live_bridge.config import REPLICAS_FIELD, NodeSettings
+from live_bridge.config import REPLICAS_FIELD
 from live_bridge.engine import log_files
 from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
 from live_bridge.engine.process import REPORT_S, DeepGemmFallback, EngineProcess, LaunchError, environment_of, launch_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.node_plan import NodePlan
 
 LOG = logging.getLogger(__name__)
 LAUNCH_LOG = "engine.log"
@@ -32,7 +33,7 @@ class EngineDriver:
     The text of a UserError is shown without an API key, so it holds neither arguments nor output; its `__cause__` may.
     """
 
-    def __init__(self, settings: NodeSettings, client: HttpClient, monitor: EngineMonitor) -> None:
+    def __init__(self, settings: NodePlan, client: HttpClient, monitor: EngineMonitor) -> None:
         """Take the node's settings with this engine as `engine`."""
         self.settings, self._client, self._monitor = settings, client, monitor
         self.process: EngineProcess | None = None
@@ -164,7 +165,7 @@ class EngineDriver:
             raise UserError(f"{url} answers {status}; {SLEEP_ADVICE}")
 
 
-async def scale(settings: NodeSettings, replicas: int) -> None:
+async def scale(settings: NodePlan, replicas: int) -> None:
     """Run the scale_command of `settings.engine`, for at most its stop_timeout_s.
 
     errors   UserError, as in EngineDriver
@@ -196,7 +197,7 @@ async def sleep_frees_nothing(client: HttpClient, root: str) -> bool:
     return False
 
 
-def _spawn(settings: NodeSettings, key: str, variables: Mapping[str, str], replicas: int | None = None) -> subprocess.Popen[bytes]:
+def _spawn(settings: NodePlan, key: str, variables: Mapping[str, str], replicas: int | None = None) -> subprocess.Popen[bytes]:
     """Run a command, without a shell. Unlike a subprocess of asyncio, it can outlive the node."""
     args = [*map(str, getattr(settings.engine, key))]
     if replicas is not None:
@@ -209,7 +210,7 @@ def _spawn(settings: NodeSettings, key: str, variables: Mapping[str, str], repli
         raise UserError(f"{key}: {error.filename}: {error.strerror}; name a program on the node's PATH") from None
 
 
-async def _wait(settings: NodeSettings, key: str, command: subprocess.Popen[bytes]) -> None:
+async def _wait(settings: NodePlan, key: str, command: subprocess.Popen[bytes]) -> None:
     while command.poll() is None:
         await asyncio.sleep(_POLL_S)
     if command.returncode:

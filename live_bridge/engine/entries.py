@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Protocol
 
 from live_bridge.clock import Clock
-from live_bridge.config import EngineSettings, NodeSettings, load_profile
+from live_bridge.config import EngineSettings, load_profile
 from live_bridge.context import NodeContext
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.monitor import EngineMonitor, monitor_of
@@ -14,6 +14,7 @@ from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.state_file import StateFile
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
+from live_bridge.node_plan import NodePlan
 
 Evidence = Callable[[EngineSettings], object]
 """Returns what two descriptions of one engine have in common; [] if they lack it."""
@@ -26,7 +27,7 @@ class EntryOwner(Protocol):
     state_file: StateFile
 
     def add[Engine: EngineController](
-        self, settings: NodeSettings, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack
+        self, settings: NodePlan, monitor: EngineMonitor, make: Callable[..., Engine], exits: AsyncExitStack
     ) -> Engine: ...
 
     def run_added(self, engines: Sequence[EngineController], like: Sequence[EngineController]) -> None: ...
@@ -41,7 +42,7 @@ class EntryOwner(Protocol):
 class Entry:
     """A subclass adds its engines to the fleet in `open`. The fleet runs, drains and closes them."""
 
-    def __init__(self, settings: NodeSettings, node: NodeContext, client: HttpClient, fleet: EntryOwner) -> None:
+    def __init__(self, settings: NodePlan, node: NodeContext, client: HttpClient, fleet: EntryOwner) -> None:
         """Take the node's settings with this entry as `engine`."""
         self.settings, self._node, self._client, self._fleet = settings, node, client, fleet
 
@@ -73,7 +74,7 @@ class Entry:
     def start(self, failed: Callable[[BaseException], None]) -> None:
         """Begin its own tasks, whose errors `failed` gets."""
 
-    def configure(self, settings: NodeSettings) -> None:
+    def configure(self, settings: NodePlan) -> None:
         """Take reloaded settings, with those that apply to this entry as `engine`."""
         self.settings = settings
 
@@ -112,12 +113,12 @@ class ListedEngine(Entry):
         self._engine = self._fleet.add(settings, monitor, EngineController, exits)
         monitor.may_run = lambda: self._engine.driver.may_run
 
-    def configure(self, settings: NodeSettings) -> None:
+    def configure(self, settings: NodePlan) -> None:
         super().configure(settings)
         self._engine.configure(settings.engine)
 
 
-async def start_fake_engine(settings: NodeSettings, clock: Clock) -> tuple[str, HttpServer]:
+async def start_fake_engine(settings: NodePlan, clock: Clock) -> tuple[str, HttpServer]:
     """Start a fake engine in this process; return its URL and the server to close. The model is named after its profile."""
     from live_bridge.engine.fake.server import FakeEngineServer
 

@@ -3,7 +3,9 @@
 from dataclasses import asdict
 from typing import Any
 
-from live_bridge.config import NodeSettings, engine_profile
+from live_bridge.config import engine_profile
+from live_bridge.node_plan import NodePlan
+from live_bridge.node_plan import Role as NodeRole
 from live_bridge.scheduler.events import LimitsConfigured
 from live_bridge.scheduler.requests import SchedulerConfig
 from wwwserve.agents.policies.registry import advice_of, folder_of, never_forwards, read_card
@@ -14,7 +16,7 @@ from wwwserve.market.autoscaler.reserve_state import OFF, ON, WATCHES
 from wwwserve.market.market_config import MarketConfig
 
 
-def scheduler_config(settings: NodeSettings, terms: MarketConfig, *, me: str, key: int, incarnation: int) -> SchedulerConfig:
+def scheduler_config(settings: NodePlan, terms: MarketConfig, *, me: str, key: int, incarnation: int) -> SchedulerConfig:
     return SchedulerConfig(
         me=me,
         terms=terms,
@@ -28,22 +30,22 @@ def scheduler_config(settings: NodeSettings, terms: MarketConfig, *, me: str, ke
     )
 
 
-def _advice(settings: NodeSettings) -> CardAdvice:
+def _advice(settings: NodePlan) -> CardAdvice:
     folder = folder_of(settings.policy) if settings.capacity.as_trained else None
     return advice_of(read_card(folder) if folder else {})
 
 
-def provider_limits(settings: NodeSettings) -> ResolvedLimits:
+def provider_limits(settings: NodePlan) -> ResolvedLimits:
     return resolve(vars(settings.capacity), _advice(settings), Role.PROVIDER if settings.reserve_target else Role.ROUTER)
 
 
-def make_or_buy_reports(settings: NodeSettings, terms: MarketConfig) -> list[dict[str, Any]]:
+def make_or_buy_reports(settings: NodePlan, terms: MarketConfig) -> list[dict[str, Any]]:
     """Return its part of GET /status, while the policy decides and after a handover."""
     state = provider_limits(settings).own.make_or_buy if terms.payment else OFF
     if not terms.payment:
         reason = "this market has fixed prices"
     elif settings.capacity.make_or_buy is not None:
-        source = f"the training of {settings.policy}" if settings.is_derived("capacity.make_or_buy") else "capacity.make_or_buy"
+        source = f"the training of {settings.policy}" if "capacity.make_or_buy" in settings.derived else "capacity.make_or_buy"
         reason = f"{source} turns it {'on' if state == ON else 'off'}"
     elif state == OFF:
         reason = "the node is no provider with a target"
@@ -57,7 +59,7 @@ def make_or_buy_reports(settings: NodeSettings, terms: MarketConfig) -> list[dic
     return [own, {"applies": True, "reason": "the default provider decides after a handover"} if state == WATCHES else own]
 
 
-def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> LimitsConfigured:
+def limits_for(settings: NodePlan, at_start: NodePlan | None = None) -> LimitsConfigured:
     """On a reload, admission control stays as in the settings `at_start`."""
     capacity = settings.capacity
     target = capacity.target if settings.may_release else 0.0
@@ -70,7 +72,7 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         is_dry_run=capacity.dry_run,
         target_attainment=target,
         floor_headroom=capacity.headroom or FLOOR_HEADROOM,
-        is_provider=bool(capacity.miss_cost),
+        is_provider=settings.role is NodeRole.PROVIDER,
         protects_users=bool(target or capacity.target_attainment),
         admission=(at_start or settings).admission,
         own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],

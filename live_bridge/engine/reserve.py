@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import orjson
 
-from live_bridge.config import NodeSettings
+from live_bridge.node_plan import NodePlan
 from live_bridge.private_files import write_private
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
@@ -97,12 +97,12 @@ class LearnedReserve:
         self.fallback = fallback
 
 
-def reserve_model_for(settings: NodeSettings) -> ReserveModel | None:
+def reserve_model_for(settings: NodePlan, loaded: ReserveModel | None) -> ReserveModel | None:
     """Return the model that may size the reserve. A policy that is served as trained under a formula needs one after a handover."""
     capacity = settings.capacity
     if not settings.reserve_target:
         return None
-    return capacity.reserve_model or (load_reserve("capacity.reserve", LEARNED) if capacity.as_trained else None)
+    return loaded or (load_reserve("capacity.reserve", LEARNED) if capacity.as_trained else None)
 
 
 def save_histories(data_dir: Path, histories: Mapping[str, Mapping[str, Any]]) -> None:

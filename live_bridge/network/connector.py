@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from live_bridge.api.router import Router
-from live_bridge.config import NETWORK_FILE, NodeSettings, is_pool
+from live_bridge.config import NETWORK_FILE, is_pool
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
@@ -29,6 +29,7 @@ from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.retry import Retrier, report_clone
 from live_bridge.node import control, factory
 from live_bridge.node.deployment.protections import check_currency
+from live_bridge.node_plan import NodePlan
 from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient
 from live_bridge.peers.clones import CloneError, UrlCloneCheck
 from live_bridge.peers.delegation_client import DelegationClient
@@ -277,7 +278,7 @@ class NetworkConnector:
 
     # -- running
 
-    def configure(self, settings: NodeSettings) -> None:
+    def configure(self, settings: NodePlan) -> None:
         """Apply reloaded settings, now or once the ledger answers."""
         self._latest_settings = settings
         self._is_closed = settings.is_closed_to_peers

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from live_bridge.config import LEFT_FILE, NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
+from live_bridge.config import LEFT_FILE, NETWORK_FILE, TERMS_FILE, is_pool, load_terms
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.ledger.chain import ChainError
@@ -27,6 +27,7 @@ from live_bridge.network.mesh import locate
 from live_bridge.network.retry import MAX_BACKOFF_S
 from live_bridge.network.roster import NEWER_TERMS, Grant, Member, Roster
 from live_bridge.node.factory import ledger_error, prepare_data_dir
+from live_bridge.node_plan import NodePlan
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError, parse
 from live_bridge.private_files import write_private
@@ -53,7 +54,7 @@ class TokenRefusedError(_NotJoinedError):
 class PendingJoin:
     """An invite that could not be redeemed before the node started."""
 
-    settings: NodeSettings
+    settings: NodePlan
     error: JoinError
     check_settings: Callable[[], object]  # raises if the node would not start with the network's terms
 
@@ -79,7 +80,7 @@ class PendingJoin:
         return False
 
 
-async def try_enrol(settings: NodeSettings) -> JoinError | None:
+async def try_enrol(settings: NodePlan) -> JoinError | None:
     """As `enrol`, but return an error with which the node can run alone. A token that is wrong at the first start is a mistake."""
     folder = Path(settings.data_dir)
     try:
@@ -112,7 +113,7 @@ def _write_agreed_settings(folder: Path, roster: Roster) -> None:
         write_private(folder / name, yaml.safe_dump(values))
 
 
-def check_agreed_settings(settings: NodeSettings, terms: MarketConfig, roster: Roster, *, is_keeper: bool = False) -> None:
+def check_agreed_settings(settings: NodePlan, terms: MarketConfig, roster: Roster, *, is_keeper: bool = False) -> None:
     """A member's `market` may have been right until the keeper amended it, so that is no SettingsError."""
     agreed = [(key, getattr(settings, key), getattr(roster, key)) for key in ("network", "time_scale")]
     agreed += [(f"market: {key}", getattr(terms, key, None), value) for key, value in ({"standby": 0} | roster.terms).items()]
@@ -122,14 +123,14 @@ def check_agreed_settings(settings: NodeSettings, terms: MarketConfig, roster: R
             raise kind(f"{key} must be {theirs} in the network of {settings.data_dir}, got {ours}; leave the setting out")
 
 
-def entry_of(settings: NodeSettings, former: Member | None = None) -> Member:
+def entry_of(settings: NodePlan, former: Member | None = None) -> Member:
     """Return this node's entry for the roster; what the settings leave out stays as it was."""
     former = former or Member(name="", address="")
     name = "".join(filter(str.isprintable, settings.name or former.name))[:64]
     return Member(name=name, address=settings.members.address or former.address)
 
 
-async def enrol(settings: NodeSettings) -> None:
+async def enrol(settings: NodePlan) -> None:
     """Make the data folder that of a member, unless it is one already.
 
     errors   UserError
@@ -174,7 +175,7 @@ async def enrol(settings: NodeSettings) -> None:
         write_private(used, digest(token.secret))
 
 
-def _check(settings: NodeSettings, folder: Path) -> None:
+def _check(settings: NodePlan, folder: Path) -> None:
     """Find what would stop the node before it uses up its invite."""
     for key in ("address", "listen"):
         if (address := getattr(settings.members, key)) is not None:
@@ -196,7 +197,7 @@ def _check(settings: NodeSettings, folder: Path) -> None:
         raise UserError(f"data_dir: {folder}: cannot be written; name another folder")
 
 
-async def _check_own_ledger(settings: NodeSettings) -> None:
+async def _check_own_ledger(settings: NodePlan) -> None:
     """A network that is founded on other terms than the ledger in its folder could never start."""
     if is_pool(load_terms(settings.market)):
         return
@@ -218,7 +219,7 @@ def allows_vouchers(terms: MarketConfig) -> bool:
     return not (terms.duel_rate or is_pool(terms))
 
 
-def _found(identity: Identity, settings: NodeSettings) -> Roster:
+def _found(identity: Identity, settings: NodePlan) -> Roster:
     terms = settings.terms
     roster = Roster(
         network=settings.network,
@@ -230,7 +231,7 @@ def _found(identity: Identity, settings: NodeSettings) -> Roster:
     return roster.amended(identity, vouchers=roster.permit_vouchers(identity) if allows_vouchers(terms) else "")
 
 
-async def _redeem(token: Token, identity: Identity, settings: NodeSettings) -> Roster:
+async def _redeem(token: Token, identity: Identity, settings: NodePlan) -> Roster:
     hello = handshake.Hello(invite=(token.secret, entry_of(settings)))
     try:
         where = await locate(token.address, settings.peers.allowed_networks)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from live_bridge.api.auth import ApiKeys
 from live_bridge.clock import Clock
-from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_terms
+from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool
 from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.execution.tracer import NO_TRACER, Tracer
 from live_bridge.http.client import HttpClient
@@ -27,6 +27,7 @@ from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.local import Ledger, open_ledger, start_ledger
 from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.ledger.store import StoreError
+from live_bridge.node_plan import NodePlan
 from live_bridge.observability import json_logs
 from wwwserve.packages import install_command
 
@@ -136,7 +137,7 @@ def api_keys(settings: NodeSettings) -> ApiKeys | None:
 
 
 async def ledger_of(
-    settings: NodeSettings, client: HttpClient, data_dir: Path, joined: str | None, count: Callable[[str], None]
+    settings: NodePlan, client: HttpClient, data_dir: Path, joined: str | None, count: Callable[[str], None]
 ) -> LedgerHandle:
     """Connect to the network's ledger, or create one.
 
@@ -145,7 +146,7 @@ async def ledger_of(
     """
     url = settings.ledger.url or joined
     try:
-        if is_pool(load_terms(settings.market)):  # nothing is paid: each node has a ledger of its own, all with the same id
+        if is_pool(settings.terms):  # nothing is paid: each node has a ledger of its own, all with the same id
             private = replace(settings, ledger=replace(settings.ledger, storage="memory"))
             identity = Identity(sha256(f"pool {settings.network}".encode()).digest())
             return LedgerHandle(await start_ledger(private, identity, time.time, count), "", None)

@@ -8,7 +8,7 @@ import secrets
 import signal
 import socket
 import time
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from operator import attrgetter
@@ -22,7 +22,7 @@ from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, is_pool
+from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.engine.client import EngineClient
@@ -44,6 +44,7 @@ from live_bridge.node.deployment.protections import record_protections
 from live_bridge.node.deployment.reloading import reload_deployment
 from live_bridge.node.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.node.storage import Storage
+from live_bridge.node_plan import NodePlan
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.json_logs import LEVELS, redact
 from live_bridge.observability.metrics import NodeMetrics
@@ -89,16 +90,14 @@ class Node:
 
     def __init__(
         self,
-        settings: NodeSettings,
-        read_settings: Callable[[], NodeSettings],
+        settings: NodePlan,
+        read_settings: Callable[[], NodePlan],
         pending_join: "PendingJoin | None" = None,
-        given_keys: Callable[[], Container[str]] = frozenset,
     ) -> None:
-        """Take the settings, the function that reads them again on SIGHUP, and one that returns the keys that the owner has set."""
-        self._given_keys = given_keys
+        """Take the plan, and the function that plans again on SIGHUP."""
         self.settings = settings
         self._read_settings = read_settings
-        self._market = {"market": settings.market, "market_reason": settings.setup.market.reason if settings.setup else ""}
+        self._market = {"market": settings.market, "market_reason": settings.market_choice.reason}
         self._data_dir = Path(settings.data_dir)
         self._stop, self._hang_up = asyncio.Event(), asyncio.Event()
         self._tasks: set[asyncio.Future[object]] = set()
@@ -257,6 +256,7 @@ class Node:
             history=self.history,
             status=self.node_status,
             spawn=self.spawn,
+            reserve=self._initial.reserve,
             tracer=factory.tracer_for(self.identity.id, self.clock),
         )
 
@@ -331,11 +331,11 @@ class Node:
         host = f"[{host}]" if ":" in host else host or "0.0.0.0"  # noqa: S104 - only its name
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
 
-    def _remember(self, settings: NodeSettings) -> None:
+    def _remember(self, settings: NodePlan) -> None:
         """Store what the next start compares its settings with. A start that fails stores nothing."""
         try:
             store_market(settings, self._deployment.terms)
-            record_protections(settings, self._given_keys())
+            record_protections(settings, settings.given)
             self.fleet.save_description()
         except (OSError, ConfigError) as error:
             LOG.warning("the next start may not know this run's market and protections", extra={"reason": str(error)})
@@ -451,7 +451,7 @@ class Node:
         else:
             self.node_status.problems.clear("keys")
 
-    def _keys_after_reload(self, settings: NodeSettings) -> ApiKeys | None:
+    def _keys_after_reload(self, settings: NodePlan) -> ApiKeys | None:
         """The keys of the same file keep what their limits have counted."""
         if self.api_keys is not None and settings.api.keys_file and self.api_keys.path == Path(settings.api.keys_file):
             self._read_keys()
@@ -505,7 +505,7 @@ class Node:
         self._rate.configure(settings)
         self._deciding.cancel()  # neither policy may decide under the limits of the other
         try:
-            waiting = [*dict.fromkeys(waiting + await self.fleet.reload(settings, self._read_models))]
+            waiting = [*dict.fromkeys(waiting + await self.fleet.reload(settings, deployment.reserve, self._read_models))]
         finally:
             self.policy_runner.take(deployment.policy, settings.decision_interval_s)
             self._deploy(deployment)

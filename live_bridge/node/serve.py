@@ -9,12 +9,14 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from live_bridge.config import FIRST, NETWORK_FILE, NodeSettings, given_keys, merged_settings, setting_docs, with_agreed_settings
+from live_bridge.config import FIRST, StatedSettings, read_settings, setting_docs
+from live_bridge.data_folder import is_member
 from live_bridge.event_loop import raise_open_file_limit, run_loop
 from live_bridge.node.deployment.market import check_nothing_is_owed
 from live_bridge.node.deployment.protections import check_costs, check_protections
-from live_bridge.node.deployment.setup import completed, node_settings
+from live_bridge.node.deployment.setup import node_settings, read_plan
 from live_bridge.node.memory import releasing_memory
+from live_bridge.node_plan import NodePlan
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MarketChoice
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 from wwwserve.games import OPEN
@@ -97,7 +99,7 @@ def overrides(args: argparse.Namespace) -> dict[str, Any]:
     return out
 
 
-def settings_reader(args: argparse.Namespace, of_network: MarketChoice | None = None) -> Callable[[], NodeSettings]:
+def settings_reader(args: argparse.Namespace, of_network: MarketChoice | None = None) -> Callable[[], NodePlan]:
     """Return a function that reads the settings again. It refuses a file that has lost its content, as after a failed write."""
 
     def content() -> tuple[bool, bool]:
@@ -106,14 +108,14 @@ def settings_reader(args: argparse.Namespace, of_network: MarketChoice | None = 
 
     had_settings, had_engines = content()
 
-    def read() -> NodeSettings:
+    def read() -> NodePlan:
         nonlocal had_settings, had_engines
         has_settings, has_engines = content()
         if (had_settings and not has_settings) or (had_engines and not has_engines):
             what = "names no engine any more" if has_settings else "is empty"
             raise ConfigError(f"{args.config}: {what}; restore it and reload, or restart the node to use the defaults")
         settings = node_settings(args.config, overrides(args), of_network)
-        check_protections(settings, given_keys(args.config, overrides(args)))
+        check_protections(settings, settings.given)
         check_costs(settings)
         had_settings, had_engines = has_settings, has_engines
         return settings
@@ -140,35 +142,32 @@ def _build_node(args: argparse.Namespace) -> "Node":
     from live_bridge.node.deployment.network_market import market_of_network
     from live_bridge.node.node import Node
 
-    owners = merged_settings(args.config, overrides(args))
-    chosen = given_keys(args.config, overrides(args))
-    check_protections(owners, chosen)
-    check_nothing_is_owed(owners)
+    stated = read_settings(args.config, overrides(args))
+    check_protections(stated, stated.given)
+    check_nothing_is_owed(stated)
     pending, of_network = None, None
-    if owners.is_invite_only:
-        pending = _enrol(args, owners, chosen)
-        owners = with_agreed_settings(owners, chosen)
+    if stated.asks_for_invites or is_member(stated):
+        pending = _enrol(args, stated)
     else:
-        of_network = run_loop(market_of_network(owners))
-    if pending and not (owners.market or Path(owners.data_dir, NETWORK_FILE).exists()):
+        of_network = run_loop(market_of_network(stated))
+    if pending and not (stated.market or is_member(stated)):
         args = argparse.Namespace(**vars(args) | {"settings": [*args.settings, f"market={OPEN.market}"]})
-        owners = replace(owners, market=OPEN.market)
-    settings = completed(owners, chosen, of_network)
-    check_costs(settings)
-    return Node(settings, settings_reader(args, of_network), pending, partial(given_keys, args.config, overrides(args)))
+        stated = replace(stated, market=OPEN.market)
+    plan = read_plan(stated, of_network)
+    check_costs(plan)
+    return Node(plan, settings_reader(args, of_network), pending)
 
 
-def _enrol(args: argparse.Namespace, owners: NodeSettings, chosen: set[str]) -> "PendingJoin | None":
+def _enrol(args: argparse.Namespace, stated: StatedSettings) -> "PendingJoin | None":
     """Found a network or redeem an invite; return what is left to do. Wrong settings are refused before either."""
     from live_bridge.network.joining import PendingJoin, restore_agreed_settings, try_enrol
 
-    restore_agreed_settings(Path(owners.data_dir))
-    owners = with_agreed_settings(owners, chosen)
-    if owners.join:  # until the terms are known: only this market accepts all settings under `trade`
-        owners = replace(owners, market=owners.market or OPEN.market)
-    settings = completed(owners, chosen)
-    error = run_loop(try_enrol(settings))
-    return PendingJoin(settings, error, partial(_check_as_member, args)) if error else None
+    restore_agreed_settings(Path(stated.data_dir))
+    if stated.join:  # until the terms are known: only this market accepts all settings under `trade`
+        stated = replace(stated, market=stated.market or OPEN.market)
+    plan = read_plan(stated)
+    error = run_loop(try_enrol(plan))
+    return PendingJoin(plan, error, partial(_check_as_member, args)) if error else None
 
 
 def _check_as_member(args: argparse.Namespace) -> None:

@@ -12,12 +12,15 @@ from live_bridge.config import (
     NETWORK_FILE,
     UNSTATED_OF_ENGINE,
     NodeSettings,
+    StatedSettings,
     defaults,
     given_keys,
-    merged_settings,
+    read_settings,
 )
+from live_bridge.data_folder import agreed_settings, with_agreed_settings
 from live_bridge.errors import UserError
-from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.deployment.setup import read_plan
+from live_bridge.node_plan import NodePlan
 from live_bridge.variables import as_written
 from wwwserve.conf import flatten
 
@@ -69,14 +72,24 @@ def joined_url(data_dir: Path) -> str | None:
 
 def data_folder(config: Path | None, data_dir: str | Path | None) -> Path:
     """Return the folder that --config and --data-dir select."""
-    return Path(data_dir or merged_settings(config, _REAL_TIME, needs_secrets=False).data_dir)
+    return Path(data_dir or read_settings(config, _REAL_TIME, needs_secrets=False).data_dir)
 
 
 def command_settings(config: Path | None, data_dir: str | Path | None, extra_keys: tuple[str, ...] = ()) -> NodeSettings:
-    """Return a node's addresses, tiers, certificates, ledger and `extra_keys`: as `config` sets them, or else as stored."""
+    """Return a node's addresses, tiers, certificates and ledger: as `config` sets them, or else as stored."""
+    if extra_keys:
+        return command_plan(config, data_dir)
+    stated = _stated(config, data_dir, _OF_COMMANDS)
+    return with_agreed_settings(stated, agreed_settings(stated))
+
+
+def command_plan(config: Path | None, data_dir: str | Path | None) -> NodePlan:
+    """As `command_settings`, but also with the node's market and the cost of a miss."""
+    return read_plan(_stated(config, data_dir, (*_OF_COMMANDS, "market", "capacity.miss_cost")))
+
+
+def _stated(config: Path | None, data_dir: str | Path | None, used: tuple[str, ...]) -> StatedSettings:
     folder = data_folder(config, data_dir)
     given = given_keys(config, {})
-    used = _OF_COMMANDS + extra_keys
     stored = {key: value for key, value in stored_overrides(folder).items() if key.startswith(used) and key not in given}
-    read = node_settings if "market" in extra_keys else merged_settings
-    return read(config, stored | _REAL_TIME | {"data_dir": as_written(str(folder))}, needs_secrets=False)
+    return read_settings(config, stored | _REAL_TIME | {"data_dir": as_written(str(folder))}, needs_secrets=False)

@@ -13,10 +13,11 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import NodeSettings, TradeSettings, load_terms
+from live_bridge.config import TradeSettings, load_terms
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.ledger.chain import MICROSECONDS, Genesis
+from live_bridge.node_plan import NodePlan
 from live_bridge.peers.directory import PeerRecord
 from live_bridge.trade.asks import MILLION, owners_rates
 from wwwserve.conf import ConfigError, names
@@ -43,7 +44,7 @@ _MAX_FINDINGS = 2
 _MIN_STEM = 5
 
 
-def shared_settings(settings: NodeSettings, terms: MarketConfig) -> dict[str, Any]:
+def shared_settings(settings: NodePlan, terms: MarketConfig) -> dict[str, Any]:
     """Return what a node tells its peers. Limits under `trade` stay private."""
     return {
         "market": Path(settings.market).name,

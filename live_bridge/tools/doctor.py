@@ -21,13 +21,11 @@ from live_bridge.config import (
     MAX_REPLICAS,
     NETWORK_FILE,
     EngineSettings,
-    NodeSettings,
     defaults,
-    given_keys,
     is_pool,
     load_profile,
     load_terms,
-    merged_settings,
+    read_settings,
 )
 from live_bridge.engine.description import UNSTATED
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
@@ -52,9 +50,10 @@ from live_bridge.node.command_client import command_client, node_url
 from live_bridge.node.deployment.loading import load_deployment
 from live_bridge.node.deployment.network_market import market_of_network
 from live_bridge.node.deployment.protections import check_costs, check_protections
-from live_bridge.node.deployment.setup import completed
+from live_bridge.node.deployment.setup import read_plan
 from live_bridge.node.deployment.version import Version, reserve_version
 from live_bridge.node.stored_settings import data_folder, stored_overrides, working_directory
+from live_bridge.node_plan import NodePlan
 from live_bridge.observability.faults import disk_fault
 from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
@@ -91,14 +90,14 @@ def run(args: argparse.Namespace) -> int:
     if not os.access(".", os.X_OK):  # as under sudo in another user's home folder
         os.chdir("/")
     with chdir(directory):
-        owners, chosen = merged_settings(args.config, given, needs_secrets=not stored), given_keys(args.config, given)
-        settings = completed(owners, chosen, asyncio.run(market_of_network(owners)))
+        stated = read_settings(args.config, given, needs_secrets=not stored)
+        settings = read_plan(stated, asyncio.run(market_of_network(stated)))
         if not stored:  # which state a cost for every engine
             check_costs(settings)
-        return asyncio.run(examine(settings, chosen))
+        return asyncio.run(examine(settings, settings.given))
 
 
-async def examine(settings: NodeSettings, given: Container[str] = ()) -> int:
+async def examine(settings: NodePlan, given: Container[str] = ()) -> int:
     """Check a node's settings, and the node itself where it answers; return the exit status.
 
     given    the keys that the owner has set
@@ -179,7 +178,7 @@ async def _check_single_address(engine: EngineSettings) -> str:
 class Doctor:
     """The checks of one node. Each returns what it has found, or raises an error that says what to do."""
 
-    def __init__(self, settings: NodeSettings, client: HttpClient, given: Container[str] = ()) -> None:
+    def __init__(self, settings: NodePlan, client: HttpClient, given: Container[str] = ()) -> None:
         self._settings, self._client = settings, client
         self._given = given
         self._address_policy = AddressPolicy(settings.peers.allowed_networks, MOST_CLOCKS + len(settings.join), LOOK_UP_S)
@@ -206,7 +205,7 @@ class Doctor:
         is_incomplete = reload.get("result") == "rejected" or reload.get("needs_restart")
         return f"answers at {url}" + (f"; its last SIGHUP ended with {reload['message']!r}" if is_incomplete else "")
 
-    async def engine_checks(self, settings: NodeSettings, *, is_named: bool) -> list[Check]:
+    async def engine_checks(self, settings: NodePlan, *, is_named: bool) -> list[Check]:
         """Return the checks of `settings.engine`. A replica set has one for itself, and one for each address."""
         engine = settings.engine
         subject = f"{engine.label}: " if is_named or engine.is_replica_set else ""
@@ -219,7 +218,7 @@ class Doctor:
         checks = [("engine", f"{engine.label} at {one.address}: ", partial(self._replica, settings, one)) for one in listed]
         return [("engine", subject, partial(self._replica_set, settings, discovery)), *checks]
 
-    async def _discover(self, settings: NodeSettings) -> Discovery:
+    async def _discover(self, settings: NodePlan) -> Discovery:
         """Find and probe the replicas as a starting node does."""
         monitor_at = partial(ReplicaMonitor, settings, self._client, Clock(), engine_key(settings), lambda _: None)
         discovery = Discovery(monitor_at, monitor_at(None).root)
@@ -237,7 +236,7 @@ class Doctor:
         rows = ((*row["name"].rpartition("-"), row) for row in (self._status or {}).get("engines", ()))
         return {int(number): row for label, _, number, row in rows if label == engine.label and number.isdecimal()}
 
-    async def _replica_set(self, settings: NodeSettings, discovery: Discovery) -> str:
+    async def _replica_set(self, settings: NodePlan, discovery: Discovery) -> str:
         """Compare the wanted replicas with those that run. It never runs scale_command."""
         engine, report = settings.engine, self._reported_set(settings.engine)
         if error := report.get("error"):
@@ -258,7 +257,7 @@ class Doctor:
             raise UserError(discovery.error or "no replica answers; start one, or check the port in engine.url")
         return f"{text}; the node only routes"
 
-    async def _replica(self, settings: NodeSettings, monitor: ReplicaMonitor) -> str:
+    async def _replica(self, settings: NodePlan, monitor: ReplicaMonitor) -> str:
         rows = self._reported_replicas(settings.engine)
         if monitor.alive:
             number = next((number for number, row in rows.items() if row["address"] == monitor.address), 1)
@@ -267,7 +266,7 @@ class Doctor:
             raise CheckWarning(f"{monitor.error}; it may be starting or stopping")
         raise UserError(str(monitor.error))
 
-    async def engine(self, settings: NodeSettings | None = None) -> str:
+    async def engine(self, settings: NodePlan | None = None) -> str:
         """Read an engine's metrics as the node does; `settings` has that engine as `engine`."""
         settings = settings or self._settings
         report = {one["name"]: one for one in (self._status or {}).get("engines", ())}.get(settings.engine.label, {})
@@ -326,7 +325,7 @@ class Doctor:
             raise UserError("; ".join(errors))
         return "no engine is known to list the alias of another"
 
-    def _check_objectives(self, settings: NodeSettings) -> None:
+    def _check_objectives(self, settings: NodePlan) -> None:
         """Reject an objective that is shorter than one iteration of the engine, once its speed is more than a guess."""
         profile = saved(settings) if learns(settings) else load_profile(settings.engine.profile)
         for key, tier in product(("slo_s", "ttft_s", "tpot_s"), TIER_NAMES):
@@ -337,7 +336,7 @@ class Doctor:
                     "raise it, or only faster peers can meet it"
                 )
 
-    async def _engine_at(self, settings: NodeSettings) -> str:
+    async def _engine_at(self, settings: NodePlan) -> str:
         monitor = monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
         await monitor.poll()
         if not monitor.alive:
@@ -349,7 +348,7 @@ class Doctor:
             raise UserError(f"engine.url: {monitor.error}{advice}")
         return await self._describe_engine(settings, monitor)
 
-    async def _describe_engine(self, settings: NodeSettings, monitor: EngineMonitor) -> str:
+    async def _describe_engine(self, settings: NodePlan, monitor: EngineMonitor) -> str:
         """Check an engine that answers."""
         if monitor.setup_fault:
             raise UserError(str(monitor.error))
@@ -616,7 +615,7 @@ class Doctor:
 
     async def reserve(self) -> str:
         """Compare the trained reserve on disk with the one that the node runs."""
-        model = self._settings.capacity.reserve_model
+        model = self._settings.capacity.load_reserve()
         untrained = Version("no trained reserve")
         version = reserve_version(model) if model else untrained
         if self._status is None or "reserve_version" not in self._status:

@@ -4,14 +4,15 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-from live_bridge.config import TERMS_FILE, NodeSettings, load_terms
+from live_bridge.config import TERMS_FILE, load_terms
+from live_bridge.data_folder import DataFolder
 from live_bridge.errors import UserError
 from live_bridge.identity import load
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.network.admin import changes
 from live_bridge.network.joining import allows_vouchers, roster_terms
 from live_bridge.network.roster import Roster
-from live_bridge.node.deployment.market import is_in_network
+from live_bridge.node_plan import NodePlan
 from wwwserve.conf import names, read_yaml
 from wwwserve.games import OPEN
 
@@ -23,10 +24,10 @@ def _find_keeper(data_dir: Path, roster: Roster) -> tuple[bool, str]:
     return is_keeper, "on this node" if is_keeper else f"on the keeper {roster.label(roster.keeper)}"
 
 
-def standby_advice(settings: NodeSettings) -> str:
+def standby_advice(settings: NodePlan) -> str:
     """Say what the standby charge would change in an open market that lacks it, and how to turn it on; empty in any other."""
     terms, data_dir = settings.terms, Path(settings.data_dir)
-    if terms.standby or not (terms.payment and is_in_network(settings)):
+    if terms.standby or not (terms.payment and DataFolder.read(settings).is_in_network):
         return ""
     today = {key: value for key, value in roster_terms(load_terms(OPEN.market)).items() if key not in (*LEDGER_TERMS, "standby")}
     example = f", such as {{defaults: [{settings.market}], standby: 1}}" if settings.market in names("market") else ""

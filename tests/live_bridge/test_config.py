@@ -20,12 +20,11 @@ from live_bridge.config import (
     flatten,
     load_profile,
     load_terms,
-    needs_restart,
-    reloaded_settings,
     setting_docs,
 )
 from live_bridge.node import serve
 from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node_plan import needs_restart, reloaded_plan
 from wwwserve.conf import ConfigError
 
 ROOT = Path(__file__).parents[2]
@@ -319,9 +318,9 @@ def test_a_tpot_that_looks_like_milliseconds_gets_a_warning(caplog):
 
 def test_the_setup_follows_a_copy_and_a_reload_but_is_no_setting():
     derived, own = settings(market="open"), settings(market="open", capacity__miss_cost=0.5)
-    assert pickle.loads(pickle.dumps(derived.per_engine()[0])).is_derived("capacity.miss_cost")
-    assert not reloaded_settings(derived, own).is_derived("capacity.miss_cost")
-    assert reloaded_settings(own, derived).is_derived("capacity.miss_cost")
+    assert "capacity.miss_cost" in pickle.loads(pickle.dumps(derived.per_engine()[0])).derived
+    assert "capacity.miss_cost" not in reloaded_plan(derived, own).derived
+    assert "capacity.miss_cost" in reloaded_plan(own, derived).derived
     assert "setup" not in asdict(derived)
     with pytest.raises(ConfigError, match="command line: setup is not a setting"):
         settings(setup="mine")

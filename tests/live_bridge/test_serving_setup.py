@@ -218,7 +218,7 @@ def test_requests_that_name_no_tier_get_the_least_urgent_one_of_the_training() -
 def test_an_export_without_a_scenario_is_served_under_its_terms() -> None:
     policy = edited("ppo_router", {"env": None, "market.miss_price": 3.0})
     settings = served(f"--policy {policy}")
-    assert (load_terms(settings.market).miss_price, load_deployment(settings, 0).role) == (3, "provider")
+    assert (load_terms(settings.market).miss_price, settings.role) == (3, "provider")
 
 
 def test_terms_of_no_shipped_market_outlast_a_restart_and_the_card() -> None:

@@ -3,7 +3,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.config import NETWORK_FILE, merged_settings
+from live_bridge.config import NETWORK_FILE, read_settings
 from live_bridge.engine.state_file import STATE_FILE, StateFile
 from live_bridge.node.factory import INCARNATION_FILE, next_incarnation
 from live_bridge.node.storage import Storage
@@ -44,4 +44,4 @@ def test_books_catch_up_on_what_they_could_not_write():
 def test_damaged_settings_and_engine_states_stop_no_start(tmp_path, content):
     for name in NETWORK_FILE, STATE_FILE:
         (tmp_path / name).write_bytes(content)
-    assert StateFile(tmp_path).entry(merged_settings(None, {"data_dir": str(tmp_path)}).engine) == {}
+    assert StateFile(tmp_path).entry(read_settings(None, {"data_dir": str(tmp_path)}).engine) == {}

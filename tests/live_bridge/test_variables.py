@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from live_bridge import redaction, variables
-from live_bridge.config import DESCRIPTION_FILE, merged_settings
+from live_bridge.config import DESCRIPTION_FILE, read_settings
 from live_bridge.engine.description import describe_engine, describe_settings
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.stored_settings import command_settings, stored_overrides
@@ -44,7 +44,7 @@ def test_syntax(written, value):
 @pytest.mark.parametrize("written", ["${UNSET}", "${EMPTY:?}", "${PORT", "${engine.url}"])
 def test_what_has_no_value_is_refused_with_place_and_key(written):
     with pytest.raises(ConfigError, match=r"^command line: engines\.0\.launch_args\.1 .*variable"):
-        merged_settings(None, {"engines": [{"url": "http://a", "launch_args": ["--api-key", written]}]})
+        read_settings(None, {"engines": [{"url": "http://a", "launch_args": ["--api-key", written]}]})
 
 
 @pytest.mark.parametrize(
@@ -65,22 +65,22 @@ def test_a_description_has_no_secret_and_is_read_without_the_environment(tmp_pat
     engine = {"url": "http://127.0.0.1:${PORT}", "launch_command": ["env", "${KEY}"], "max_num_seqs": "${PORT}"}
     values = {"data_dir": "${FOLDER}", "listen": "127.0.0.1:${PORT}", "ttft_s": "${UNSET:-2}", "ledger": {"dsn": "host=${KEY}"}}
     (tmp_path / "node.yaml").write_text(yaml.safe_dump(values | {"engine": engine}))
-    settings = merged_settings(tmp_path / "node.yaml", {})
+    settings = read_settings(tmp_path / "node.yaml", {})
     assert (settings.data_dir, settings.engine.launch_command) == (str(tmp_path / "data"), ["env", SECRET])
     description = json.dumps({"settings": describe_settings(settings), "engines": [describe_engine(settings)]})
     assert "only" not in description
     (tmp_path / DESCRIPTION_FILE).write_text(description)
-    assert merged_settings(None, stored_overrides(tmp_path)).engine == settings.engine
+    assert read_settings(None, stored_overrides(tmp_path)).engine == settings.engine
     for name in ("KEY", "PORT", "FOLDER"):
         monkeypatch.delenv(name)
     assert command_settings(None, tmp_path).listen == "127.0.0.1:8123"
-    assert merged_settings(None, stored_overrides(tmp_path), needs_secrets=False).engine.launch_command == ["env", "${KEY}"]
+    assert read_settings(None, stored_overrides(tmp_path), needs_secrets=False).engine.launch_command == ["env", "${KEY}"]
 
 
 def test_errors_texts_and_names_hide_a_secret():
     with pytest.raises(ConfigError, match=r"tick_s .* got \"\$\{KEY\}"):
-        merged_settings(None, {"tick_s": "${KEY}"})
-    engine = merged_settings(None, {"engine.url": "http://host/${KEY}/v1"}).engine
+        read_settings(None, {"tick_s": "${KEY}"})
+    engine = read_settings(None, {"engine.url": "http://host/${KEY}/v1"}).engine
     assert (engine.label, without_secrets(engine.url)) == ("host", "http://host/${KEY}/v1")
 
 

@@ -50,9 +50,6 @@ class Layers:
             if isinstance(value, int | float | str) and isinstance(entries, dict):
                 self._values = self._values | {key: {name: value if entry else None for name, entry in entries.items()}}
 
-    def replace_null(self, keys: Iterable[str], value: Any) -> None:
-        self._values = self._values | {key: value for key in keys if self._values[key] is None}
-
     def note_source(self, key: str, source: str, prefix: str = "") -> None:
         """Record where a value comes from; `source` writes its keys without `prefix`."""
         self._sources.append((key, source, prefix))

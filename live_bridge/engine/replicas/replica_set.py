@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any
 
-from live_bridge.config import MAX_REPLICAS, EngineSettings, NodeSettings
+from live_bridge.config import MAX_REPLICAS, EngineSettings
 from live_bridge.context import NodeContext
 from live_bridge.engine.driver import scale
 from live_bridge.engine.entries import Entry, EntryOwner, Evidence
@@ -25,6 +25,7 @@ from live_bridge.engine.replicas.slot import ReplicaSlot
 from live_bridge.engine.states import Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.node_plan import NodePlan
 from live_bridge.scheduler.events import EnginePaused
 from live_bridge.variables import as_written
 
@@ -37,7 +38,7 @@ _FIRST_CHECK_PAUSE_S = 120.0
 
 
 class ReplicaSet(Entry):
-    def __init__(self, settings: NodeSettings, node: NodeContext, client: HttpClient, fleet: EntryOwner) -> None:
+    def __init__(self, settings: NodePlan, node: NodeContext, client: HttpClient, fleet: EntryOwner) -> None:
         """Raise a UserError if the file with the engine's key cannot be read."""
         super().__init__(settings, node, client, fleet)
         self.all_slots: list[ReplicaSlot] = []
@@ -120,7 +121,7 @@ class ReplicaSet(Entry):
         rounds = self._look_up, self._follow_slots  # the second runs forever, and is restarted after an error
         self._tasks = [asyncio.create_task(every(runner, LOOKUP_S * runner.clock.time_scale, work, failed)) for work in rounds]
 
-    def configure(self, settings: NodeSettings) -> None:
+    def configure(self, settings: NodePlan) -> None:
         was_dry_run, engine = self.settings.capacity.dry_run, settings.engine
         super().configure(settings)
         with suppress(UserError):  # the reload has checked the file

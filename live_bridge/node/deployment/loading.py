@@ -6,11 +6,12 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import TERMS_FILE, NodeSettings, defaults
+from live_bridge.config import TERMS_FILE, defaults
 from live_bridge.errors import UserError
 from live_bridge.node.deployment.policy_warnings import policy_warnings
 from live_bridge.node.deployment.user_code import read_sources
 from live_bridge.node.deployment.version import Version, policy_version, reserve_version
+from live_bridge.node_plan import NodePlan, Role
 from live_bridge.peers.gossip import load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy, standby_for
 from live_bridge.scheduler.user_quote import import_payment_rule
@@ -20,11 +21,12 @@ from wwwserve.agents.policies.policy import LoadedPolicy, card_of
 from wwwserve.agents.policies.serving_setup import AS_TRAINED
 from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
 from wwwserve.market.quote_function import Kind, UserQuote
+from wwwserve.reserve_model import ReserveModel
 
 
 @dataclass(frozen=True)
 class Deployment:
-    settings: NodeSettings
+    settings: NodePlan
     terms: MarketConfig
     policy: LoadedPolicy
     payment_rule: UserQuote | None  # None = a built-in one
@@ -32,15 +34,9 @@ class Deployment:
     reserve_version: Version | None  # None = no trained reserve applies
     warnings: list[str]
     sources: dict[Path, bytes]  # the operator's code, as it was loaded
+    reserve: ReserveModel | None = None  # the weights that `reserve_version` names
     standby: Standby | None = None  # None = the policy never hands over
     tls_digests: dict[str, bytes] = field(default_factory=dict)  # of the files that only a start loads, by full key
-
-    @property
-    def role(self) -> str:
-        """A provider competes in a market, a fleet scales one operator's engines, and a router leaves its engines as they are."""
-        if self.settings.capacity.miss_cost:
-            return "provider"
-        return "fleet" if self.settings.may_release else "router"
 
     @property
     def quote_ranks_own_engines(self) -> bool:
@@ -48,23 +44,23 @@ class Deployment:
         match card_of(self.policy.policy):
             case {"config": {"env": {"front_door": dict()}}}:
                 return True
-        return self.role == "fleet" and self.policy.quote.kind is not Kind.BY_TIER
+        return self.settings.role is Role.FLEET and self.policy.quote.kind is not Kind.BY_TIER
 
     def has_policy_of(self, other: Deployment) -> bool:
-        return (self.policy_version, self.role) == (other.policy_version, other.role)
+        return (self.policy_version, self.settings.role) == (other.policy_version, other.settings.role)
 
     def report(self) -> dict[str, Any]:
         """Return its part of GET /status."""
         return {
             "policy_version": asdict(self.policy_version),
             "reserve_version": asdict(self.reserve_version) if self.reserve_version else None,
-            "policy_role": self.role,
+            "policy_role": self.settings.role.value,
             "policy_warnings": self.warnings,
             "decision_interval_s": self.settings.decision_interval_s,
         }
 
     def log_fields(self) -> dict[str, str]:
-        fields: dict[str, str | None] = {"role": self.role}
+        fields: dict[str, str | None] = {"role": self.settings.role.value}
         for kind, version in (("policy", self.policy_version), ("reserve", self.reserve_version)):
             if version:
                 fields[kind] = version.name
@@ -74,16 +70,15 @@ class Deployment:
         return {key: value for key, value in fields.items() if value}
 
 
-def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
+def load_deployment(settings: NodePlan, seed: int) -> Deployment:
     """Raise a ConfigError or a UserError if a node could not run with these files."""
     terms = settings.terms
     settings.trade.check(terms)
     policy = load_policy(settings.policy, settings.decision_interval_s, seed)
-    is_on_its_own = settings.setup is not None and not settings.setup.trades
-    policy.adapt(terms.without_payment() if is_on_its_own else terms)
-    reserve = settings.capacity.reserve_model if settings.reserve_target else None
+    policy.adapt(terms if settings.trades else terms.without_payment())
+    reserve = settings.capacity.load_reserve() if settings.reserve_target else None
     warnings = [*policy_warnings(policy, settings, terms)]
-    is_asked_for = settings.capacity.as_trained and not settings.is_derived(AS_TRAINED)
+    is_asked_for = settings.capacity.as_trained and AS_TRAINED not in settings.derived
     if is_asked_for and (obstacle := _why_never_handed_over(policy, settings, terms)):
         warnings.append(f"{policy.name} never hands over outside its training, since {obstacle}")
     standby = standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None
@@ -101,12 +96,13 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
         payment_rule=_payment_rule(settings, terms),
         warnings=warnings,
         sources=read_sources(),
+        reserve=reserve,
         standby=standby,
         tls_digests=_tls_digests(settings),
     )
 
 
-def _tls_digests(settings: NodeSettings) -> dict[str, bytes]:
+def _tls_digests(settings: NodePlan) -> dict[str, bytes]:
     digests = {}
     for key, file in asdict(settings.tls).items():
         if file:
@@ -115,7 +111,7 @@ def _tls_digests(settings: NodeSettings) -> dict[str, bytes]:
     return digests
 
 
-def _is_alone(settings: NodeSettings) -> bool:
+def _is_alone(settings: NodePlan) -> bool:
     """Whether the node joins nobody, has met nobody, and is not set up for others to join. Own engines are each other's peers."""
     if len(settings.per_engine()) > 1:
         return False
@@ -123,7 +119,7 @@ def _is_alone(settings: NodeSettings) -> bool:
     return settings.is_closed_to_peers or not (settings.expects_peers or is_prepared or load_known_peers(Path(settings.data_dir)))
 
 
-def _why_never_handed_over(policy: LoadedPolicy, settings: NodeSettings, terms: MarketConfig) -> str | None:
+def _why_never_handed_over(policy: LoadedPolicy, settings: NodePlan, terms: MarketConfig) -> str | None:
     if obstacle := why_no_handover(policy.policy, terms):
         return obstacle
     if not settings.reserve_target:
@@ -131,7 +127,7 @@ def _why_never_handed_over(policy: LoadedPolicy, settings: NodeSettings, terms: 
     return None
 
 
-def _payment_rule(settings: NodeSettings, terms: MarketConfig) -> UserQuote | None:
+def _payment_rule(settings: NodePlan, terms: MarketConfig) -> UserQuote | None:
     """Import a user's rule, but never because a keeper's terms alone name it."""
     if not terms.payment or terms.payment in PAYMENT_RULES:
         return None

@@ -5,9 +5,9 @@ from contextlib import suppress
 from typing import Any
 
 from live_bridge.config import NodeSettings, load_terms
+from live_bridge.data_folder import has_joined_by_url, states_standby
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.node.deployment.market import has_joined_by_url, states_standby
 from live_bridge.node.factory import authorities
 from live_bridge.peers.client import AddressPolicy
 from live_bridge.peers.gossip import fetch_all_peer_info

@@ -22,9 +22,10 @@ from live_bridge.config import (
     is_pool,
     profile_price,
 )
+from live_bridge.data_folder import is_member, last_settings
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.identity import load
-from live_bridge.node.deployment.market import last_settings
+from live_bridge.node_plan import NodePlan
 from live_bridge.private_files import write_private
 from wwwserve.agents.policies.training_terms import DEFAULT_RATE, shipped_name
 from wwwserve.conf import flatten
@@ -99,16 +100,13 @@ def _last_engines(folder: Path) -> list[dict[str, Any]]:
         return []
 
 
-def check_costs(settings: NodeSettings) -> None:
-    """Raise SettingsError if a node with peers has lost its stated cost, or has one and would work for free unasked.
-
-    settings   completed, and with the terms of the network
-    """
+def check_costs(settings: NodePlan) -> None:
+    """Raise SettingsError if a node with peers has lost its stated cost, or has one and would work for free unasked."""
     folder = Path(settings.data_dir)
-    if settings.setup is None or not _has_peers(settings):
+    if not _has_peers(settings):
         return
     costs = [one.engine.cost_per_hour for one in settings.per_entry()]
-    if not settings.setup.is_cost_stated and not is_pool(settings.terms):
+    if not settings.is_cost_stated and not is_pool(settings.terms):
         for entry in (engine["entry"] for engine in _last_engines(folder)):
             unstated = 1.0, profile_price(entry.get("profile", defaults()["engine"]["profile"]))
             if (cost := entry.get("cost_per_hour", 1.0)) not in (*unstated, *costs):
@@ -118,7 +116,7 @@ def check_costs(settings: NodeSettings) -> None:
                 )
     trade = settings.trade
     limits = [f"trade.{key}" for key in ("budget_per_day", "max_owed", "max_uncleared", *PRICE_LISTS) if getattr(trade, key)]
-    stated = ["cost_per_hour"] if settings.setup.is_cost_stated and any(costs) else limits
+    stated = ["cost_per_hour"] if settings.is_cost_stated and any(costs) else limits
     if stated and has_free_work(settings.terms) and not _consent_to_free_work(settings):
         name = shipped_name(settings.terms) or settings.market
         way_out = "run `live_bridge members leave`" if settings.is_invite_only else "join another network"
@@ -128,22 +126,22 @@ def check_costs(settings: NodeSettings) -> None:
         )
 
 
-def check_currency(settings: NodeSettings, credits_per_unit: float) -> None:
+def check_currency(settings: NodePlan, credits_per_unit: float) -> None:
     """Raise UserError if a node would take the dollars of a profile for the currency of its network."""
     is_near_dollar = 1.0 / _NEAR_DOLLAR <= credits_per_unit / DEFAULT_RATE <= _NEAR_DOLLAR
-    if settings.setup and not (settings.setup.is_cost_stated or is_near_dollar) and _has_peers(settings):
+    if not (settings.is_cost_stated or is_near_dollar) and _has_peers(settings):
         raise UserError(
             f"engine.cost_per_hour: must be set in a network with {credits_per_unit:g} credits per unit of currency, got none; "
             "the default is in dollars, so set it in the network's currency"
         )
 
 
-def _has_peers(settings: NodeSettings) -> bool:
+def _has_peers(settings: NodePlan) -> bool:
     folder = Path(settings.data_dir)
     return (settings.expects_peers or os.access(folder / MET_FILE, os.F_OK)) and not os.access(folder / LEFT_FILE, os.F_OK)
 
 
-def _consent_to_free_work(settings: NodeSettings) -> set[str]:
+def _consent_to_free_work(settings: NodePlan) -> set[str]:
     """Return the line for the file of protections if the owner has named these terms, now or earlier, or set them as the keeper."""
     from live_bridge.network.roster import Roster
 
@@ -153,7 +151,7 @@ def _consent_to_free_work(settings: NodeSettings) -> set[str]:
         roster = Roster.load(folder)
         line = f"free:{roster.founder}"
         is_keeper = os.access(folder / "node.key", os.R_OK) and roster.keeper == load(folder / "node.key").id
-    is_named = settings.setup is not None and settings.setup.market.source in ("given", "folder")
+    is_named = settings.market_choice.source in ("given", "folder")
     return {line} if is_named or is_keeper or line in _recorded(folder) else set()
 
 
@@ -175,13 +173,13 @@ def _openings(settings: NodeSettings) -> dict[str, str]:
     return openings
 
 
-def record_protections(settings: NodeSettings, given: Container[str]) -> None:
+def record_protections(settings: NodePlan, given: Container[str]) -> None:
     """Store the protections in force, and what the owner has agreed to leave open. Raises WriteError."""
     folder = Path(settings.data_dir)
     recorded = _recorded(folder)
     kept = {key for key in recorded & PROTECTIONS.keys() if key not in given}
     agreed = {name for name in _openings(settings) if _KEYS in given or name in recorded}
-    if settings.is_invite_only and settings.setup and has_free_work(settings.setup.terms):  # other folders keep the named market
+    if settings.is_invite_only and has_free_work(settings.terms):  # other folders keep the named market
         agreed |= _consent_to_free_work(settings)
     has_joined = (folder / NETWORK_FILE).exists()  # an invite that has not been redeemed protects nothing
     keys = in_force(settings) - (set() if has_joined else {_INVITE}) | kept | agreed
@@ -192,7 +190,7 @@ def record_protections(settings: NodeSettings, given: Container[str]) -> None:
 def in_force(settings: NodeSettings) -> set[str]:
     usual = dict(flatten(defaults()))
     keys = {key for key in PROTECTIONS.keys() - {_INVITE} if attrgetter(key)(settings) not in (usual[key], "", None)}
-    return keys | {_INVITE} if settings.is_invite_only else keys
+    return keys | {_INVITE} if settings.asks_for_invites or is_member(settings) else keys
 
 
 def _recorded(folder: Path) -> set[str]:

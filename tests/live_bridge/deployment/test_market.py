@@ -9,7 +9,7 @@ from dataclasses import asdict, replace
 import pytest
 import yaml
 
-from live_bridge.config import DESCRIPTION_FILE, LEFT_FILE, NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, merged_settings
+from live_bridge.config import DESCRIPTION_FILE, LEFT_FILE, NETWORK_FILE, QUOTES_MARK, TERMS_FILE, load_terms, read_settings
 from live_bridge.errors import SettingsError
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.own_ledger import KEY, NEW_KEY
@@ -149,7 +149,7 @@ async def test_a_folder_in_whose_ledger_credit_is_owed_takes_no_other_market_or_
         await run_once(folder, market="open")
     for join in "http://127.0.0.1:1", "wws1_a":
         with pytest.raises(ConfigError, match="in which credit is owed"):
-            check_nothing_is_owed(merged_settings(None, {"data_dir": str(folder), "join": [join]}))
+            check_nothing_is_owed(read_settings(None, {"data_dir": str(folder), "join": [join]}))
     store_market(settings_in(folder, {"market": "open"}), load_terms("open"))  # as after a visit to another network
     async with running(folder) as first:
         assert (first.node.settings.market, first.node.genesis) == ("quotes", genesis)
@@ -170,22 +170,22 @@ async def test_a_node_that_joins_by_url_takes_the_shipped_market_of_the_network(
     await run_once(tmp_path / "joiner", market="wwwserve")
     async with running(tmp_path / "first", market=market) as first:
         given = {"data_dir": str(tmp_path / "joiner"), "join": [first.url]}
-        assert node_settings(None, given, await market_of_network(merged_settings(None, given))).market == market
+        assert node_settings(None, given, await market_of_network(read_settings(None, given))).market == market
 
 
 async def test_a_peer_cannot_dictate_terms_or_change_them_later(tmp_path):
     file = tmp_path / "greedy.yaml"
     file.write_text(yaml.safe_dump(asdict(replace(load_terms("open"), miss_price=1000.0))))
     async with running(tmp_path / "greedy", market=str(file)) as greedy, running(tmp_path / "pool", market="pool") as pool:
-        assert await market_of_network(merged_settings(None, {"data_dir": str(tmp_path), "join": [greedy.url]})) is None
+        assert await market_of_network(read_settings(None, {"data_dir": str(tmp_path), "join": [greedy.url]})) is None
         (tmp_path / "peers").write_text(pool.url)
-        assert await market_of_network(merged_settings(None, {"data_dir": str(tmp_path), "join": [pool.url]})) is None
+        assert await market_of_network(read_settings(None, {"data_dir": str(tmp_path), "join": [pool.url]})) is None
 
 
 async def test_a_network_that_does_not_answer_leaves_the_choice_to_the_policy(tmp_path):
     given = {"data_dir": str(tmp_path), "join": [f"http://127.0.0.1:{reserve_ports(1)[0]}"]}
     await run_once(tmp_path)
-    assert await market_of_network(merged_settings(None, given)) is None
+    assert await market_of_network(read_settings(None, given)) is None
     assert node_settings(None, given | {"policy": "ppo_general"}).market == "quotes"
 
 

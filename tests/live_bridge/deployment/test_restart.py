@@ -8,7 +8,7 @@ from hashlib import sha256
 import pytest
 import yaml
 
-from live_bridge.config import DESCRIPTION_FILE, load_profile, merged_settings
+from live_bridge.config import DESCRIPTION_FILE, load_profile
 from live_bridge.engine.description import describe_settings
 from live_bridge.engine.monitor import WRONG_KEY
 from live_bridge.errors import SettingsError, UserError
@@ -61,7 +61,7 @@ def test_doctor_names_the_lost_keys_of_an_earlier_release_unless_the_command_lif
 
 @pytest.mark.parametrize("host", ["[]", "*", "0", "0.0", "0x0", "0.0.0.0", "[::]", "::", "[::0]", "[0:0:0:0:0:0:0:0]"])
 def test_each_spelling_of_all_addresses_needs_keys(tmp_path, host):
-    settings = merged_settings(None, {"data_dir": str(tmp_path), "listen": f"{host}:9000"})
+    settings = settings_in(tmp_path, {"listen": f"{host}:9000"})
     assert settings.is_closed_to_peers
     with pytest.raises(SettingsError, match="listen: anybody who reaches"):
         check_protections(settings, ())

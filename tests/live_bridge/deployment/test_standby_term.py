@@ -6,7 +6,7 @@ from dataclasses import asdict
 import pytest
 import yaml
 
-from live_bridge.config import DESCRIPTION_FILE, MET_FILE, TERMS_FILE, TRAINED_TERMS_FILE, load_terms, merged_settings
+from live_bridge.config import DESCRIPTION_FILE, MET_FILE, TERMS_FILE, TRAINED_TERMS_FILE, load_terms, read_settings
 from live_bridge.errors import UserError
 from live_bridge.network.joining import check_agreed_settings, roster_terms
 from live_bridge.node.deployment.loading import load_deployment
@@ -77,7 +77,7 @@ async def test_a_node_that_joins_by_url_takes_the_term_of_the_network(tmp_path, 
     async with site(tmp_path / "first", market=str(tmp_path / "terms.yaml")) as first:
         for market in None, "open":
             given = {"data_dir": str(tmp_path / "second"), "join": [first.url], "market": market}
-            settings = node_settings(None, given, await market_of_network(merged_settings(None, given)))
+            settings = node_settings(None, given, await market_of_network(read_settings(None, given)))
             assert settings.terms == first.node.runner.config.terms
 
 

@@ -126,7 +126,8 @@ class VirtualNode:
 
     async def reload(self, **capacity):
         self._overrides |= {f"capacity.{key}": value for key, value in capacity.items()}
-        return await self.fleet.reload(self.settings(), AsyncMock())
+        settings = self.settings()
+        return await self.fleet.reload(settings, settings.capacity.load_reserve(), AsyncMock())
 
     async def ask(self, model="m", takes_s=1.0):
         """Return the machine that has answered, or None for an error."""

@@ -81,7 +81,7 @@ class ServingNode:
     def reload(self, **changes):
         self.values |= changes
         deployment = load_deployment(node_settings(None, self.values), SEED)
-        self.reserve.model = reserve_model_for(deployment.settings)
+        self.reserve.model = reserve_model_for(deployment.settings, deployment.reserve)
         self.runner.dispatch(limits_for(deployment.settings))
         self.policy_runner.take(deployment.policy)
         Node._deploy(self, deployment)

@@ -26,7 +26,7 @@ class Twin(Node):
         super().__init__(network, scheduler)
         self.state = scheduler.node
         self._history = history
-        self._reserve = settings.capacity.reserve_model
+        self._reserve = settings.capacity.load_reserve()
         self._max_tokens = {TIER_NAMES.index(kind.service_tier): kind.max_tokens for kind in batch.scenario.workloads.values()}
         twin = simulated.node[index]
         cost = twin.cost_per_s
