@@ -128,7 +128,7 @@ def plan_node(
     role_without_card = _role(settings, is_provider=runs_as_provider(None, terms, goal, trades=is_in_market))
     default_policy = DEFAULT_POLICIES[_row(role_without_card, settings, terms)]
     return NodePlan(
-        **settings.sections() | {"market": market.name, "policy": stated.policy or default_policy},
+        **replace(settings, market=market.name, policy=stated.policy or default_policy).sections(),
         role=_role(settings, is_provider=setup.is_provider),
         terms=terms,
         is_invite_only=folder.is_member or stated.asks_for_invites,

@@ -14,12 +14,13 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms
+from live_bridge.config import EngineSettings, defaults, is_pool, load_profile, load_terms
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
 from live_bridge.http.client import HttpClient
 from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node_plan import NodePlan
 from live_bridge.redaction import without_secrets, without_variables
 from live_bridge.tools.cluster.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.single_engine import refuse_replica_sets
@@ -415,7 +416,7 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
     return out
 
 
-def settings_of(provider: int, episode: Episode, policy: str, folder: Path, stage: ClusterConfig = FAKE_CLUSTER) -> NodeSettings:
+def settings_of(provider: int, episode: Episode, policy: str, folder: Path, stage: ClusterConfig = FAKE_CLUSTER) -> NodePlan:
     """Return what the node of a simulated provider runs with. `folder` receives the files that its settings name."""
     return node_settings(None, dict(flatten(_config_of(provider, episode, policy, folder, stage))) | {"data_dir": str(folder)})
 

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings
 from live_bridge.engine.driver import SLEEP_ADVICE, EngineDriver
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.process import check_paced, launch_args
@@ -17,6 +16,7 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
 from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node_plan import NodePlan
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe, ProbeError
 from live_bridge.tools.cluster import hardware
@@ -36,7 +36,7 @@ EXACT_REQUESTS = (
 class Server:
     """An engine that outlives the nodes: they release it by sleep mode or by commands."""
 
-    def __init__(self, settings: NodeSettings, client: HttpClient) -> None:
+    def __init__(self, settings: NodePlan, client: HttpClient) -> None:
         self.engine = settings.engine
         self.monitor = monitor_of(settings, client, self.engine.url, Clock(), lambda _: None)
         self._driver = EngineDriver(settings, client, self.monitor)
@@ -78,7 +78,7 @@ class Server:
             action.cancel()
 
 
-def settings_of(engine: dict[str, Any], overrides: dict[str, Any], folder: Path) -> NodeSettings:
+def settings_of(engine: dict[str, Any], overrides: dict[str, Any], folder: Path) -> NodePlan:
     """Return the settings of a node with this engine; `folder` receives the logs of its commands."""
     own = {key: value for key, value in overrides.items() if key.partition(".")[0] == "engine"}
     return node_settings(None, {f"engine.{key}": value for key, value in engine.items()} | own | {"data_dir": str(folder)})
