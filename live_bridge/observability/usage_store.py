@@ -18,7 +18,7 @@ from live_bridge.observability.metrics import Usage
 FILE = "usage.sqlite"
 DAMAGED_PREFIX = "usage-damaged-"
 COUNTS = ("served", "refused", "in_time", "late", "by_peers", "prompt_tokens", "output_tokens")
-SAVE_S = 1.0
+SAVE_S = 2.0
 """Wall-clock seconds of usage that a crash can lose."""
 _MAX_UNSAVED = 100_000
 """Rows that wait for the disk with their own days."""
