@@ -20,7 +20,8 @@ PATIENCE_S = 120.0
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "docs" / "live.png"
 WIDTH, HEIGHT = 1280, 800
-MARKET = ("up", "--time-scale", "10")
+MARKET = ("up", "--time-scale", "5", "--load", "0.6")
+"""At the full load, a GPU is seldom released."""
 LIVELY = "now.nodes.some((node) => node.released && !node.usage) && document.querySelectorAll('#ways .flow').length >= 4"
 """What the picture waits for: a released GPU, and requests that travel."""
 UNUSED_FEATURES = "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "InitialWebUI", "SpareRendererForSitePerProcess"
@@ -54,7 +55,7 @@ async def take(browser: Browser, url: str, seconds: float) -> bytes:
 async def main() -> int:
     """Put a market up, watch it, take its picture, end it."""
     parser = argparse.ArgumentParser(description="Take a picture of the live page.")
-    parser.add_argument("--seconds", type=float, default=30.0, help="on the wall that the market has run by then, at least")
+    parser.add_argument("--seconds", type=float, default=60.0, help="on the wall that the market has run by then, at least")
     parser.add_argument("--out", type=Path, default=FILE)
     args = parser.parse_args()
     if CHROMIUM is None:

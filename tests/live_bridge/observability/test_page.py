@@ -982,7 +982,7 @@ def test_an_explanation_names_the_peers_that_were_no_candidates(browser):
     async def scene(page, feed, _):
         await page.click("#requests button")
         text = await page.inner_text("#why")
-        assert "do not serve m are no candidates, even when idle: cas." in text
+        assert "not asked, and lack m: cas." in text
         assert "not asked: dan." in text
 
     look(browser, scene, small(nodes=nodes, requests=[REQUEST | {"model": "m"}]))
@@ -1121,7 +1121,7 @@ def test_a_users_key_shows_only_its_usage_and_can_be_changed(browser, tmp_path):
 
             users["ann"] = "ann operator"
             write_keys()
-            await until(page, "now && $('mine').hidden")
+            await until(page, "(again_ms &&= 1, now && $('mine').hidden)")  # polls without the usual pause
             users["ann"] = "ann -"
             write_keys()
             await until(page, "usage?.key === 'ann'")
