@@ -65,7 +65,7 @@ def test_a_description_has_no_secret_and_is_read_without_the_environment(tmp_pat
     engine = {"url": "http://127.0.0.1:${PORT}", "launch_command": ["env", "${KEY}"], "max_num_seqs": "${PORT}"}
     values = {"data_dir": "${FOLDER}", "listen": "127.0.0.1:${PORT}", "ttft_s": "${UNSET:-2}", "ledger": {"dsn": "host=${KEY}"}}
     (tmp_path / "node.yaml").write_text(yaml.safe_dump(values | {"engine": engine}))
-    settings = read_settings(tmp_path / "node.yaml", {})
+    settings = node_settings(tmp_path / "node.yaml", {})
     assert (settings.data_dir, settings.engine.launch_command) == (str(tmp_path / "data"), ["env", SECRET])
     description = json.dumps({"settings": describe_settings(settings), "engines": [describe_engine(settings)]})
     assert "only" not in description
