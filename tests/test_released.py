@@ -27,9 +27,11 @@ import pettingzoo
 import pytest
 import yaml
 
+from live_bridge.api.owner_key import owner_key
 from live_bridge.cli import main
 from live_bridge.config import load_terms
 from live_bridge.errors import SettingsError
+from live_bridge.identity import load as load_identity
 from live_bridge.network.joining import restore_agreed_settings, roster_terms
 from live_bridge.network.leaving import has_left
 from live_bridge.network.roster import Roster
@@ -819,7 +821,8 @@ def test_a_node_keeps_its_market_its_debt_and_its_protections(release):
         check_protections(settings, ())
     assert [line.partition(":")[0] for line in str(refusal.value).splitlines()] == [one.partition("=")[0] for one in lost]
     with node("--config=node.yaml", *lost) as url:
-        status = get(Request(f"{url}/status", headers={"authorization": f"Bearer {Path('alice.key').read_text().strip()}"}))
+        assert get(with_key(f"{url}/usage", "alice"))["key"] == "alice"
+        status = status_for_owner(url, "node")
     assert (status["id"][:8], status["trade"]["owed"], settings.market) == ("476ab206", -3.682421, "open")
 
 
@@ -953,6 +956,11 @@ PROTECTIONS_OF_ANN = (
 )
 
 
+def status_for_owner(url, folder):
+    key = owner_key(load_identity(Path(folder, "node.key"))).decode()
+    return get(Request(f"{url}/status", headers={"authorization": f"Bearer {key}"}))
+
+
 def with_key(url, user, body=None):
     key = Path(f"{user}.key").read_text().strip()
     return Request(url, body and json.dumps(body).encode(), {"authorization": f"Bearer {key}", "content-type": "application/json"})
@@ -966,7 +974,8 @@ def test_the_network_of_0_18_0_restarts_with_its_terms_and_protections_and_trade
     named = {line.partition(":")[0] for line in str(refusal.value).splitlines()}
     assert named == {setting.partition("=")[0] for setting in PROTECTIONS_OF_ANN}
     with node("--config=ann.yaml", *PROTECTIONS_OF_ANN) as ann, node("--config=bob.yaml") as bob:
-        status = get(with_key(f"{ann}/status", "alice"))
+        assert get(with_key(f"{ann}/usage", "alice"))["key"] == "alice"
+        status = status_for_owner(ann, "ann")
         assert (status["id"][:8], status["trade"]["line"]) == ("a4319151", 30_000)
         assert status["policy_version"]["checksum"] == "e036bd00f0a3"
         assert get(f"{bob}/status")["id"][:8] == "2bbbc401"
