@@ -65,7 +65,9 @@ class ServingNode:
         self.history = History(self.runner.clock.now)
         self._deployment = load_deployment(node_settings(None, self.values), SEED)
         self.policy_runner = PolicyRunner(self._deployment.policy, STEP_S, SEED)
-        self.node_status = NodeStatus(self.runner, Mock(name_of=str), self.policy_runner, self.history, self.metrics, "me")
+        self.node_status = NodeStatus(
+            self.runner, Mock(name_of=str, models_of=lambda _: {}), self.policy_runner, self.history, self.metrics, "me"
+        )
         self.node_status.handover.engine_names = lambda: self.names
         self.reserve = LearnedReserve(self.runner, folder, lambda *_: None)
         parts = {"runner": self.runner, "policy_runner": self.policy_runner, "status": self.node_status, "metrics": self.metrics}
