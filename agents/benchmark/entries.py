@@ -216,7 +216,7 @@ def former_fingerprint(task: Task, run: RunConfig) -> str:
     settings = settings_of(run)
     if run.finetune and not run.finetune.keep_limits:
         del settings["finetune"]["keep_limits"]
-    return fingerprints(task, settings, is_trained=True)["fingerprint"]
+    return str(fingerprints(task, settings, is_trained=True)["fingerprint"])
 
 
 def check_folder(folder: Path, task: Task, refusals: Refusals | None = None) -> None:
