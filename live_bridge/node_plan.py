@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass, field, replace
 from enum import StrEnum, auto
-from types import SimpleNamespace
 from typing import Any
 
 from live_bridge.config import AT_ONCE, NodeSettings, StatedSettings
@@ -94,14 +93,6 @@ class NodePlan(NodeSettings):
     def reserve_target(self) -> float:
         """The target of the market's reserve; 0 unless the node is a provider that trades."""
         return self.capacity.target if self.role is Role.PROVIDER and self.policy != "local_only" else 0.0
-
-    def is_derived(self, key: str) -> bool:
-        return key in self.derived
-
-    @property
-    def setup(self) -> Any:
-        """For callers that do not yet read `patient_tiers` and `market_choice`."""
-        return SimpleNamespace(patient_tiers=self.patient_tiers, market=self.market_choice)
 
     @property
     def is_cost_stated(self) -> bool:

@@ -5,6 +5,7 @@ import io
 import math
 import sys
 from collections.abc import Sequence
+from itertools import zip_longest
 
 
 def printable(text: str) -> str:
@@ -32,16 +33,17 @@ def print_csv(rows: Sequence[Sequence[str]], *, has_byte_order_mark: bool) -> No
 
 def format_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> str:
     """Align the first `text_columns` to the left, and the numbers after them to the right. No line is wrapped."""
-    from rich.console import Console  # a node that only serves does not load it
-    from rich.table import Column, Table
+    from rich.cells import cell_len  # a node that only serves does not load it
 
-    columns = (Column(justify="left" if index < text_columns else "right") for index in range(len(rows[0])))
-    table = Table.grid(*columns, padding=(0, 2))
+    widths = [max(map(cell_len, column)) for column in zip_longest(*rows, fillvalue="")]
+    lines = []
     for row in rows:
-        table.add_row(*row)
-    text = io.StringIO()
-    Console(file=text, width=sys.maxsize, color_system=None, markup=False, emoji=False, force_jupyter=False).print(table)
-    return "\n".join(line.rstrip() for line in text.getvalue().splitlines())
+        cells = []
+        for index, cell in enumerate(row):
+            padding = " " * (widths[index] - cell_len(cell))
+            cells.append(cell + padding if index < text_columns else padding + cell)
+        lines.append("  ".join(cells).rstrip())
+    return "\n".join(lines)
 
 
 def print_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> None:

@@ -9,9 +9,9 @@ from urllib.parse import parse_qsl
 
 import orjson
 
-from live_bridge.api.auth import ApiKey, retry_after
+from live_bridge.api.auth import ApiKey, retry_after, token_refusal
 from live_bridge.api.client_writer import ClientWriter
-from live_bridge.api.errors import AGAIN, OVERLOADED, ErrorResponses, refuse
+from live_bridge.api.errors import OVERLOADED, ErrorResponses, refuse
 from live_bridge.api.market_loop import Market, MarketLoop
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.api.sizing import RequestSizer
@@ -108,7 +108,7 @@ class CompletionsHandler:
         self._models = models
         self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
-        self._patient_tiers = {*map(TIER_NAMES.index, node.settings.setup.patient_tiers if node.settings.setup else ())}
+        self._patient_tiers = {*map(TIER_NAMES.index, node.settings.patient_tiers)}
         self._resumes = node.settings.api.resume_streams
         self.sizer = RequestSizer(node.runner, engine_client)
         self._market = Market(node, engine_client, delegation_client, models, self.failover)
@@ -211,7 +211,7 @@ class CompletionsHandler:
         job.sink = sink
         job.keep_alive = sink.keep_alive
         runner.jobs[job.id] = job
-        self._status.requests.begin(job, request, self._errors.model_name(job.facts))
+        self._status.requests.begin(job, request, self._errors.model_name(job.facts), user.name if user else "")
         self._status.arrived()
         self.begin(job)
         outcome = CANCELLED
@@ -298,8 +298,8 @@ class CompletionsHandler:
         wait_s = bucket.take(tokens, time.monotonic())
         if wait_s > 0.0:
             self._metrics.http_error("key_tokens")
-            left = f"too few of the {bucket.per_minute} tokens per minute of this API key are left"
-            send_error(response, 429, f"{left}: prompt and max_tokens need {tokens}; {AGAIN}", "key_tokens", retry_after(wait_s))
+            text, headers = token_refusal(bucket, tokens, wait_s)
+            send_error(response, 429, text, "key_tokens", headers)
         return wait_s == 0.0
 
     # -- execution

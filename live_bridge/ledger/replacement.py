@@ -6,16 +6,17 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import mkdtemp
 
-from live_bridge.config import NodeSettings, load_terms
+from live_bridge.config import load_terms
 from live_bridge.errors import SettingsError
 from live_bridge.ledger.own_ledger import FILE, KEY, NEW_KEY, fits, fits_terms, has_other_accounts, summary_of
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import rename_ledger
+from live_bridge.node_plan import NodePlan
 
 _LOG = logging.getLogger(__name__)
 
 
-def make_way_for_settings(settings: NodeSettings) -> None:
+def make_way_for_settings(settings: NodePlan) -> None:
     """Move a ledger aside if the settings need another one, and nobody has traded.
 
     Once peers have accounts, only other terms in the setting `market` do that.
@@ -28,7 +29,7 @@ def make_way_for_settings(settings: NodeSettings) -> None:
         return
     if has_other_accounts(settings) and (summary.has_debts or summary.has_trades or not _asks_for_other_terms(settings)):
         return
-    rate = SignedRate.load(folder) if settings.is_derived("ledger.credits_per_unit") else None
+    rate = SignedRate.load(folder) if "ledger.credits_per_unit" in settings.derived else None
     has_rate = rate is None or rate.credits_per_unit == settings.ledger.credits_per_unit
     if has_rate and fits(summary.genesis, load_terms(settings.market), settings.network, settings.time_scale):
         return
@@ -41,8 +42,8 @@ def make_way_for_settings(settings: NodeSettings) -> None:
     _LOG.info("a new ledger begins with the new terms; the former one, in which nobody has traded, is in %s", archive)
 
 
-def _asks_for_other_terms(settings: NodeSettings) -> bool:
-    is_given = settings.setup is not None and settings.setup.market.source == "given"
+def _asks_for_other_terms(settings: NodePlan) -> bool:
+    is_given = settings.market_choice.source == "given"
     return is_given and not fits_terms(Path(settings.data_dir), load_terms(settings.market))
 
 

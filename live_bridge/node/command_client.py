@@ -42,9 +42,12 @@ class CommandClient(HttpClient):
             reply = await super().request(method, url, [*(headers or ()), (b"authorization", b"Bearer " + key)], body, **options)
             if reply.status != 401:
                 break
+        if reply.status == 403 and origin == self._named:  # it has asked for a key, so this one is a user's, revoked or expired
+            reply.close()
+            raise UserError(f"{url}: refuses the key in {KEY_VARIABLE}; set it to a valid key of `live_bridge keys add --operator`")
         if reply.status == 401 and origin == self._named:
             reply.close()
-            advice = f"run this as the node's user and name its data folder, or set {KEY_VARIABLE} to one of its API keys"
+            advice = f"run this as the node's user and name its data folder, or set {KEY_VARIABLE} to an operator's key"
             raise UserError(f"{url}: needs a key; {advice}")
         return reply
 

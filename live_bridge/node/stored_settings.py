@@ -75,10 +75,8 @@ def data_folder(config: Path | None, data_dir: str | Path | None) -> Path:
     return Path(data_dir or read_settings(config, _REAL_TIME, needs_secrets=False).data_dir)
 
 
-def command_settings(config: Path | None, data_dir: str | Path | None, extra_keys: tuple[str, ...] = ()) -> NodeSettings:
+def command_settings(config: Path | None, data_dir: str | Path | None) -> NodeSettings:
     """Return a node's addresses, tiers, certificates and ledger: as `config` sets them, or else as stored."""
-    if extra_keys:
-        return command_plan(config, data_dir)
     stated = _stated(config, data_dir, _OF_COMMANDS)
     return with_agreed_settings(stated, agreed_settings(stated))
 

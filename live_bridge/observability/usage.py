@@ -14,13 +14,13 @@ from urllib.parse import urlencode
 from pydantic import BaseModel, NonNegativeInt, ValidationError
 from rich.cells import cell_len
 
-from live_bridge.config import NodeSettings, is_pool, is_url, load_terms
+from live_bridge.config import NodeSettings, is_pool, is_url
 from live_bridge.errors import UserError
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.rate import own_rate
 from live_bridge.node import control
 from live_bridge.node.command_client import KEY_VARIABLE, command_client, node_url
-from live_bridge.node.stored_settings import command_settings
+from live_bridge.node.stored_settings import command_plan, command_settings
 from live_bridge.observability.usage_store import COUNTS, Rows, describe_damage, read_usage
 from live_bridge.tables import csv_text, print_csv, printable
 from live_bridge.trade import statement
@@ -63,6 +63,7 @@ def run(args: argparse.Namespace) -> int:
     since, until = statement.parse_period(args)
     settings = command_settings(args.config, args.data_dir)
     outlay = None
+    rows: Rows | None
     if args.url:
         if not is_url(args.url):
             raise UserError(f"command line: URL must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
@@ -120,10 +121,10 @@ async def _outlay(config: Path | None, settings: NodeSettings, data_dir: Path, s
         try:
             read = await statement.read_statement(settings, data_dir, books, since, until)
         except UserError:
-            settings = command_settings(config, data_dir, ("market", "capacity.miss_cost"))
-            if not is_pool(load_terms(settings.market)):
+            plan = command_plan(config, data_dir)
+            if not is_pool(plan.terms):
                 raise
-            cost = Use.from_books(books, since, until, own_rate(settings, with_policy=True)).gpu_cost
+            cost = Use.from_books(books, since, until, own_rate(plan, with_policy=True)).gpu_cost
             return Decimal(format(cost, money_format([cost])).replace(",", ""))
         rate = await statement.network_rate(config, data_dir, read.genesis)
         if not rate:

@@ -5,13 +5,13 @@ import logging
 from contextlib import suppress
 from pathlib import Path
 
-from live_bridge.config import NodeSettings
 from live_bridge.context import NodeContext
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.identity import load
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.own_ledger import KEY
 from live_bridge.ledger.rate import FILE, OWN_FILE, SignedRate, own_rate, rate_conflicts, stored_rate
+from live_bridge.node_plan import NodePlan
 
 _LOG = logging.getLogger(__name__)
 _TIMEOUT_S = 5.0
@@ -29,7 +29,7 @@ class RateFollower:
         self._conflicts: list[str] = []
         self.configure(node.settings)
 
-    def configure(self, settings: NodeSettings) -> None:
+    def configure(self, settings: NodePlan) -> None:
         """Until the network's rate is known, the owner's settings count."""
         self._settings = settings
         self._fleet.credits_per_unit = self._rate.credits_per_unit if self._rate else own_rate(settings, with_policy=False)

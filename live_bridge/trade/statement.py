@@ -35,7 +35,7 @@ from live_bridge.ledger.wallet import RENEWED
 from live_bridge.network.roster import Roster
 from live_bridge.node import control
 from live_bridge.node.command_client import command_client
-from live_bridge.node.stored_settings import command_settings, joined_url, stored_overrides
+from live_bridge.node.stored_settings import command_plan, command_settings, joined_url, stored_overrides
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade import worth
 from live_bridge.trade.asks import Usage
@@ -440,7 +440,7 @@ async def network_rate(config: Path | None, data_dir: Path, genesis: Genesis) ->
         return stored.credits_per_unit
     if not (config or stored_overrides(data_dir)):
         return None
-    return own_rate(command_settings(config, data_dir, ("market", "capacity.miss_cost")), with_policy=True)
+    return own_rate(command_plan(config, data_dir), with_policy=True)
 
 
 def ledger_file(data_dir: Path) -> Path:

@@ -1,5 +1,6 @@
 """Who may read from a node, join it, or call it from a browser."""
 
+import asyncio
 import json
 import time
 from contextlib import suppress
@@ -9,11 +10,12 @@ import pytest
 
 from live_bridge.api.browser_guard import foreign_host
 from live_bridge.api.owner_key import is_owner_key, owner_key
-from live_bridge.config import defaults, merged_settings
+from live_bridge.config import defaults, read_settings
 from live_bridge.errors import UserError
 from live_bridge.http.types import ConnectionBroken, Request
 from live_bridge.identity import Identity
 from live_bridge.node.command_client import KEY_VARIABLE, CommandClient
+from live_bridge.node.deployment.setup import node_settings
 from tests.live_bridge.api.sites import site, until
 from tests.live_bridge.real_nodes import broken_off, hang_up, status, whole
 from tests.live_bridge.serving import serving
@@ -95,6 +97,17 @@ async def test_a_user_never_learns_the_address_of_an_engine(tmp_path, script):
         assert any(address in shown for address in addresses)
 
 
+async def test_a_user_finds_a_request_in_flight_and_is_told_the_whole_wait_for_tokens(tmp_path):
+    async with site(tmp_path) as one:
+        with await one.client.request("POST", one.url + "/v1/completions", [(b"x-api-key", b"spent")], b'{"prompt": "a"}') as reply:
+            assert (reply.status, int(reply.header(b"retry-after")) > 600) == (429, True)  # 15 tokens, at one a minute
+        one.row = "closed"
+        asking = asyncio.create_task(ask(one, b"ample"))
+        await one.is_working.wait()
+        assert [await get(one, "/requests?id=of-ample", key) for key in (b"ample", b"spent")] == [200, 404]
+        asking.cancel()
+
+
 async def test_only_an_operator_learns_from_ready_why_an_engine_is_down(tmp_path):
     async with site(tmp_path) as one:
         one.node.router._can_serve = lambda: False
@@ -130,6 +143,9 @@ async def test_a_command_shows_keys_only_to_the_server_that_they_are_for(tmp_pat
                     with await client.request("GET", f"{url}/requests") as reply:
                         assert reply.status == expected
         assert seen == [None, None]
+        async with CommandClient({}, one.url) as client:
+            with pytest.raises(UserError, match="keys add --operator"):
+                await client.request("GET", f"{one.url}/status")
         monkeypatch.delenv(KEY_VARIABLE)
         async with CommandClient({}, one.url) as client:
             with pytest.raises(UserError, match=f"needs a key.*{KEY_VARIABLE}"):
@@ -148,7 +164,7 @@ async def test_a_node_with_keys_takes_no_peers_that_its_owner_has_not_asked_for(
 async def test_a_node_that_closes_does_not_call_its_former_peers_again(tmp_path):
     async with site(tmp_path / "owner") as owner, site(tmp_path / "colleague", join=[owner.url]) as colleague:
         await until(owner.node.runner.view.peers_alive)
-        closed = merged_settings(None, {"data_dir": str(tmp_path), "api.keys_file": "keys"})
+        closed = node_settings(None, {"data_dir": str(tmp_path), "api.keys_file": "keys"})
         owner.node.router.set_access(closed, owner.node.api_keys)
         owner.node.connector.configure(closed)
         assert not await owner.node.membership.exchange(colleague.node.identity.id)
@@ -159,7 +175,7 @@ async def test_a_node_that_closes_does_not_call_its_former_peers_again(tmp_path)
     "asked", [{"advertise": "http://a:1"}, {"join": ["http://a:1"]}, {"peers.allowed_networks": ["10.0.0.0/8"]}]
 )
 def test_a_node_with_keys_takes_peers_once_its_owner_asks(tmp_path, asked):
-    assert not merged_settings(None, {"data_dir": str(tmp_path), "api.keys_file": "keys"} | asked).is_closed_to_peers
+    assert not node_settings(None, {"data_dir": str(tmp_path), "api.keys_file": "keys"} | asked).is_closed_to_peers
 
 
 async def test_a_key_that_leaves_the_file_stops_working_without_a_signal(tmp_path):
@@ -193,12 +209,12 @@ async def test_a_node_without_keys_answers_no_rebound_name(tmp_path):
 )
 def test_which_hosts_a_browser_may_name(tmp_path, host, given, is_foreign):
     request = Request("GET", "/v1/models", "", [(b"host", host.encode()), (b"user-agent", b"Mozilla/5.0")], b"")
-    assert bool(foreign_host(request, merged_settings(None, {"data_dir": str(tmp_path)} | given))) == is_foreign
+    assert bool(foreign_host(request, read_settings(None, {"data_dir": str(tmp_path)} | given))) == is_foreign
 
 
 def test_prometheus_may_name_a_node_that_is_open_to_other_hosts(tmp_path):
     request = Request("GET", "/metrics", "", [(b"host", b"gpu.example.org:9000"), (b"user-agent", b"Prometheus/3")], b"")
-    assert foreign_host(request, merged_settings(None, {"data_dir": str(tmp_path), "listen": "0.0.0.0:9000"})) is None
+    assert foreign_host(request, read_settings(None, {"data_dir": str(tmp_path), "listen": "0.0.0.0:9000"})) is None
 
 
 async def test_a_base_url_may_end_in_a_slash(tmp_path):
@@ -211,6 +227,6 @@ async def test_a_base_url_may_end_in_a_slash(tmp_path):
 
 def test_an_origin_may_have_any_scheme_but_no_path():
     origins = ["app://obsidian.md", "tauri://localhost", "chrome-extension://abcdef", "vscode-webview://1a-2b", "http://[::1]:80"]
-    assert merged_settings(None, {"api.cors_origins": origins}).api.cors_origins == origins
+    assert read_settings(None, {"api.cors_origins": origins}).api.cors_origins == origins
     with pytest.raises(ConfigError, match="without a path"):
-        merged_settings(None, {"api.cors_origins": ["https://chat.example.org/"]})
+        read_settings(None, {"api.cors_origins": ["https://chat.example.org/"]})
