@@ -58,7 +58,14 @@ class EngineLoadEstimate:
         self._external = 0  # sequences in the engine beyond one for each own request
         self._external_waiting = 0
         self._kv_usage = 0.0
+        self._blocks_while_down = 0
         self._is_sum = True  # the record is the sum over own requests, with no external load and none waiting
+
+    @property
+    def kv_usage(self) -> float:
+        """The used share of the KV cache, also while a paused engine drains and the record counts it as full."""
+        blocks = self._blocks_while_down if self.is_down else self.record.blocks_used
+        return min(float(blocks / self.profile.kv_blocks), 1.0)
 
     def list_running(self) -> None:
         """Name the requests in the engine where rules look for them; those that others sent there have no deadline here."""
@@ -149,6 +156,7 @@ class EngineLoadEstimate:
         self._move_overflow()
         if self.is_down:
             self._is_sum = False
+            self._blocks_while_down = record.blocks_used
             record.blocks_used = self.profile.kv_blocks
 
     def _add_external(self) -> None:

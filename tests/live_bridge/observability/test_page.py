@@ -1106,6 +1106,10 @@ def test_a_users_key_shows_only_its_usage_and_can_be_changed(browser, tmp_path):
                 await nodes.ask(headers=[(b"authorization", b"Bearer " + key), (b"x-request-id", b"of-" + key)])
             await enter_key(page, "root")
             await until(page, "$('requests').textContent.includes('of-bob')")
+            await page.fill("#find", "café")
+            await page.keyboard.press("Enter")
+            await until(page, "$('recent-note').textContent.includes('no record')")
+            assert "café" in await page.text_content("#recent-note")
             await sign_out(page)
 
             await enter_key(page, "ann")
@@ -1176,6 +1180,20 @@ def test_a_paused_engine_is_off_at_its_node_and_at_a_peer_unless_it_still_runs(b
         for text in texts:
             await until(page, f"document.querySelector('main').textContent.includes({text!r})")
 
+    async def drain(nodes, engine, page):
+        hold = asyncio.Event()
+        engine.script = stream(hold=hold, after=1)
+        asking = asyncio.create_task(nodes.ask(1, stream=True))
+        await engine.until(lambda: engine.executions == 1)
+        pausing = asyncio.create_task(command(nodes.data_dirs[1], "pause", None))
+        await until_shown(page, "n1 this nodedraining")
+        metrics = engine.metrics
+        engine.metrics = lambda: metrics().replace("perc 0.0", "perc 0.4")
+        await until_shown(page, "n1 this nodedraining40%", "drainingstub40%", "KV cache in use40%")
+        hold.set()
+        await asyncio.gather(asking, pausing)
+        await command(nodes.data_dirs[1], "resume", None)
+
     async def scene():
         async with (
             Engine() as mine,
@@ -1195,6 +1213,8 @@ def test_a_paused_engine_is_off_at_its_node_and_at_a_peer_unless_it_still_runs(b
             for page in (own, peer):
                 assert await page.text_content(".node.released .percent") == "off"
             assert await own.evaluate("Math.max(...now.series.usage)") == 0
+            assert await own.text_content("#engine-reasons") == ""
+            await drain(nodes, theirs, peer)
             theirs.end()
             await until_shown(peer, "n1 this nodeoff: down0%")
             await until(peer, "/engine .* is down/.test($('events').textContent)")

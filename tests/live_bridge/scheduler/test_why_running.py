@@ -25,6 +25,7 @@ def node():
     [
         (on.PurchaseBlocked(), "600 s: a limit under `trade`"),
         (on.EngineStarted(0), "60 s: the minimum run after a start"),
+        (on.FallbackActive(), "300 s: capacity.all_on_s, because the policy has failed"),
         (on.HandedOver([0]), "60 s: the minimum run after a handover"),
     ],
 )
