@@ -48,7 +48,7 @@ COMMAND_GUIDES = {
     "replay": "monitoring.md#alerts-logs-and-traces",
     "ledger": "networks.md",
     "keys": "http_api.md#api-keys",
-    "usage": "http_api.md#api-keys",
+    "usage": "usage.md",
     "statement": "networks.md#the-statement",
     "fake-engine": "engines.md",
 }

@@ -57,7 +57,7 @@ def metrics_table() -> str:
     metrics.deployed(policy=version, reserve=version)
     for result in KEY_RESULTS:
         for is_delegated in (False, True):
-            outcome = {"attained": "success", "missed": "failed", "abandoned": "cancelled"}[result]
+            outcome = {"attained": "success", "missed": "failed", "abandoned": "cancelled", "rejected": "rejected"}[result]
             metrics.request(outcome, 0.0, None, 1.0, TIER_NAMES[-1], Usage(ANY, ANY, 0, 0, is_delegated))
     engine = defaultdict[str, object](int, name=ANY, state="", models=[ANY])
     forecasts = [defaultdict[str, object](int, quantity=quantity, subject=ANY) for quantity in (PROMPT, ANSWER, SPEED)]
