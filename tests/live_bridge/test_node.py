@@ -125,7 +125,7 @@ async def open_accounts(url: str, count: int) -> None:
 @pytest.mark.long
 def test_an_idle_node_writes_a_few_megabytes_a_day_whatever_the_number_of_accounts(tmp_path: Path, accounts: int = 1000) -> None:
     async def scene() -> float:
-        settings = {"engine": {"kind": "fake"}, "policy": NEVER, "time_scale": 50.0}
+        settings = {"engine": {"kind": "fake"}, "policy": NEVER, "time_scale": 50.0, "market": "quotes"}
         async with ForkedCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:
             alone = node("alone", tmp_path, reserve_ports(1)[0], settings)
             await cluster.start([alone])

@@ -141,7 +141,7 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
 
 
 async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_within_a_day(tmp_path: Path, monkeypatch) -> None:
-    node = context(runner=runner_of(scheduler()), directory=Mock(records=list), status=Scene().node_status)
+    node = context({"market": "quotes"}, runner=runner_of(scheduler()), directory=Mock(records=list), status=Scene().node_status)
     engines = Mock(listed=[Mock()], lists=lambda _: False, takes_other_names=True)
     catalog = ModelCatalog(node, Mock(models=AsyncMock(return_value={"small": {}}), engines=engines))
     catalog.note(["far"])
@@ -165,7 +165,7 @@ async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_
 )
 async def test_a_model_is_awaited_after_a_restart_only_if_a_seller_can_return(tmp_path, members, alone_reason, status, words):
     directory = Mock(records=list, admits=members.__contains__, models_of=members.get)
-    node = context(runner=runner_of(scheduler()), directory=directory, status=Scene().node_status)
+    node = context({"market": "quotes"}, runner=runner_of(scheduler()), directory=directory, status=Scene().node_status)
     node.status.alone_reason = alone_reason
     engines = Mock(listed=[Mock()], lists=lambda _: False, able=lambda _: (), takes_other_names=True)
     before, after = (ModelCatalog(node, Mock(models=AsyncMock(return_value={"small": {}}), engines=engines)) for _ in range(2))

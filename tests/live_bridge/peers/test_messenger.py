@@ -62,7 +62,7 @@ async def test_a_command_arrives_as_an_event_with_its_content_and_sender(hint):
 async def test_a_message_that_comes_twice_is_one_event_and_gets_the_same_reply(hint):
     me, ann, now = Identity(b"m" * 32), Identity(b"a" * 32), time.time()
     replays = ReplayCache(None, ReplayBounds(60.0, 10, 10, 4096, 4096), now)
-    node = context(signer=MessageSigner(me, "net", 30.0, replays, Mock()))
+    node = context({"market": "quotes"}, signer=MessageSigner(me, "net", 30.0, replays, Mock()))
     part, response = Mock(), Mock()
     router = Router(node, part, part, part, part, None)
     router.add_peer_routes(part, part, part, Messenger(node, part))

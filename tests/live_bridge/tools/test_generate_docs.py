@@ -6,6 +6,7 @@ import importlib
 import re
 import shlex
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -38,7 +39,7 @@ def commands() -> Iterator[tuple[str, list[str]]]:
             for line in text.replace("\\\n", " ").splitlines():
                 words = shlex.split(line, comments=True)
                 if words and Path(words[0]).name == "live_bridge":
-                    yield page.name, [word for word in words[1:] if word != "&"]
+                    yield page.name, list(takewhile(lambda word: word not in ("&", ">"), words[1:]))
 
 
 def services() -> dict[str, dict[str, object]]:
