@@ -183,6 +183,8 @@ async def test_a_cloned_node_serves_its_users_and_leaves_the_original_in_the_net
                 ]
             elif by_invite:
                 values["members"] = {"address": f"127.0.0.1:{public}"}
+            else:
+                values["advertise"] = f"http://127.0.0.1:{port}"
             if name == "clone":
                 await asyncio.to_thread(cli.main, ["ledger", "backup", str(folders[1]), str(folders[2])])
             members.append(node(name, tmp_path / name, port, values))
