@@ -12,7 +12,6 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from pydantic import BaseModel, NonNegativeInt, ValidationError
-from rich.cells import cell_len
 
 from live_bridge.config import NodeSettings, is_pool, is_url
 from live_bridge.errors import UserError
@@ -22,7 +21,7 @@ from live_bridge.node import control
 from live_bridge.node.command_client import KEY_VARIABLE, command_client, node_url
 from live_bridge.node.stored_settings import command_plan, command_settings
 from live_bridge.observability.usage_store import COUNTS, Rows, describe_damage, read_usage
-from live_bridge.tables import csv_text, print_csv, printable
+from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade import statement
 from live_bridge.trade.books import Books
 from live_bridge.trade.pool import Use
@@ -183,17 +182,8 @@ def _figures(line: Line) -> list[str]:
 
 
 def _print_table(head: list[str], lines: list[Line], text_columns: int, outlay: Decimal | None) -> None:
-    """Align the cells here, since `print_table` takes seconds for 10,000 rows."""
     total = Line(("total", " ")[:text_columns], _sums(line.counts for line in lines), outlay)
-    rows = [head, *([printable(name) or "-" for name in line.names] + _figures(line) for line in (*lines, total))]
-    columns = []
-    for index, cells in enumerate(zip(*rows, strict=True)):
-        if index < text_columns:
-            width = max(map(cell_len, cells))
-            columns.append([cell + " " * (width - cell_len(cell)) for cell in cells])
-        else:
-            width = max(map(len, cells))
-            columns.append([(cell or "-").rjust(width) for cell in cells])
-    sys.stdout.writelines("  ".join(cells) + "\n" for cells in zip(*columns, strict=True))
+    rows = [[cell or "-" for cell in (*map(printable, line.names), *_figures(line))] for line in (*lines, total)]
+    print_table([head, *rows], text_columns=text_columns)
     if outlay is not None:
         sys.stdout.write("outlay: in the currency of cost_per_hour, split in proportion to prompt plus output tokens\n")
