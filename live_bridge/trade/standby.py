@@ -86,7 +86,8 @@ class StandbyAccounts:
 
     def claim(self, guest: str, max_micro: float) -> Charge | None:
         """Begin a sale; None if the buyer has no part in the charge."""
-        if not self._runner.view.shares_rent_with(guest):
+        view = self._runner.view
+        if not (view.is_member(guest) and view.shares_rent_with(guest)):  # keys are free, and an account here lasts
             return None
         side = _Side(guest, is_sale=True)
         return Charge(self, [side], min(self._free(side) * MICRO, max_micro))

@@ -32,6 +32,7 @@ ways_to_pay = pytest.mark.parametrize("has_vouchers", [False, True], ids=["escro
 @pytest.fixture(autouse=True)
 def shared_rent(monkeypatch):
     monkeypatch.setattr(SchedulerView, "shares_rent_with", lambda *_: True)
+    monkeypatch.setattr(SchedulerView, "is_member", lambda _, peer: peer != "stranger")
 
 
 def set_dues(pair, *, payable=None, receivable=None):
@@ -184,3 +185,9 @@ async def test_a_released_node_accrues_a_charge_unless_its_engine_still_runs(pay
     await accounts.accrue()
     await accounts.accrue()
     assert bool(accounts.report()["payable"]) == bool(accounts.books.standby_accounts()) == owes
+
+
+async def test_a_peer_without_an_account_in_the_ledger_gets_none_here():
+    async with guest_and_host(False) as pair:
+        assert pair.sellers_standby.claim("stranger", DUE) is None
+        assert not pair.sellers_standby.held_micro
