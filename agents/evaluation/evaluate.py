@@ -53,7 +53,6 @@ EXAMPLES = {
     "policies=[random,constant:3-2-2-1] market.duel_rate=0.1": "fixed levels of the four heads; other terms",
     "env.providers.0.count=16 output=/tmp/many": "more providers, and another output folder",
     "env=mine.yaml policies=[mine:Policy,always_on] gif=episode.gif": "a scenario and a policy of your own; an episode as a GIF",
-    "--suite paper": "every experiment of the paper, by the protocol; --suite --help",
 }
 GIF_FRAMES = 120
 
@@ -161,10 +160,6 @@ def record_gif(simulation: Simulation, policy: "LoadedPolicy", seed: int, path: 
 @each_warning_once()
 def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
-    if "--suite" in arguments:
-        from wwwserve.agents.evaluation import suite
-
-        return suite.main([word for word in arguments if word != "--suite"])
     given = parser("wwwserve evaluate", ABOUT, EXAMPLES, "evaluate").parse_args(arguments)
     try:
         _run(configure_for_policies(Settings, given.overrides, "evaluate"))
