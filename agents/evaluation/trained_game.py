@@ -1,25 +1,34 @@
-"""The terms and the scenario in which trained policies play, unless the user sets others."""
+"""The terms, the scenario and the limits under which trained policies play, unless the user sets others."""
 
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
+from wwwserve.agents.policies.interface import card_of
+from wwwserve.agents.policies.registry import CARD_FILE, NODE_POLICIES, advice_of, folder_of, read_card
 from wwwserve.agents.policies.training_terms import trained_terms
 from wwwserve.conf import ConfigError, flatten, load_checked
 from wwwserve.conf.command_line import overrides_for_terms
 from wwwserve.envs import config_files
+from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.waivers import missing_waivers
 from wwwserve.errors import warn_once
 from wwwserve.games import Game, game_of
+from wwwserve.limits import AS_TRAINED, DEFAULT_NODE, OwnerLimits
 from wwwserve.market.market_config import MarketConfig
+
+if TYPE_CHECKING:
+    from wwwserve.agents.policies.policy import LoadedPolicy
 
 _LABELS = ("env.name", "env.superseded_by")
 _Cards = Mapping[str, Mapping[str, Any]]
 """By the names of their policies."""
+Limits = Mapping[str, Any] | None
+"""Keys of a scenario's `limits`, on top of a node's defaults; None = the scenario's limits as they are."""
 
 
 def trained_overrides(policies: Iterable[str], given: Mapping[str, str]) -> dict[str, Any]:
@@ -39,6 +48,44 @@ def trained_overrides(policies: Iterable[str], given: Mapping[str, str]) -> dict
             warn_once(f"env: using {words}, as that training has played its demand")
             overrides |= waivers
     return overrides
+
+
+def trained_limits(policy: "LoadedPolicy", simulation: Simulation, given: Collection[str] = ()) -> Limits:
+    """Return the limits of a policy's card, for `Seat.limits`. A rule gets those of the default training, so that the two compare.
+
+    given   the keys that the user has set. Limits among them, or in a scenario of the user's choice, replace those of the card
+    """
+    card, limits = card_of(policy.policy), simulation.env.limits
+    trained = ((card.get("config") or {}).get("env") or {}).get("limits") or {}
+    are_of_card = bool(trained) and all(getattr(limits, key, value) == value for key, value in trained.items())
+    if any(f"{key}.".startswith("env.limits.") for key in given) or (
+        "env" in given and limits.target_attainment and not are_of_card
+    ):
+        return None
+    return None if policy.dispatch != "market" else limits_on_card(policy.name, card, simulation)
+
+
+def limits_on_card(name: str, card: Mapping[str, Any], simulation: Simulation) -> Limits:
+    """Do what `trained_limits` does for a user who has set none. A rule has an empty card."""
+    env = simulation.env
+    if not simulation.market.payment or env.buyers or env.front_door or name == "local_only":
+        return None
+    if re.split("[:+]", name)[0] in NODE_POLICIES:
+        return DEFAULT_NODE
+    if not card:
+        return None if env.limits.target_attainment else AS_TRAINED
+    advice = advice_of(card)
+    if not advice.reserve:
+        return None
+    return {"reserve": advice.reserve} if card["advice"].get("as_trained") is False else advice.limits
+
+
+def describe_limits(scenario: OwnerLimits, limits: Limits = None) -> str:
+    """Say under which limits a seat plays in a scenario, as the settings of `env.limits` that differ from their defaults."""
+    in_force = scenario if limits is None else scenario.on_node(limits)
+    stated = {key: value for key, value in vars(in_force).items() if value != getattr(OwnerLimits, key)}
+    words = [f"{key}={str(value).lower() if isinstance(value, bool) else _shown(value)}" for key, value in stated.items()]
+    return f"under the limits {' '.join(words)}" if words else "without limits"
 
 
 def _market_overrides(cards: _Cards, given: Mapping[str, str]) -> dict[str, Any]:
