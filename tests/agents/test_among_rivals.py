@@ -39,12 +39,13 @@ def test_the_number_of_networks_that_a_user_sets_holds(networks, copies, sizes):
 @pytest.mark.parametrize(
     "override",
     [
-        *("preset=provider", "preset=provider_v4", "preset=finetune", "agents.warm_start=ppo_waves", "env=recorded", "env=buyers"),
+        *(f"hydra.searchpath=[pkg://benchmarks] preset={name}" for name in ("provider", "provider_v4")),
+        *("preset=finetune", "agents.warm_start=ppo_waves", "env=recorded", "env=buyers"),
         *("agents.peer_weight=0.6", "env.reward.team_share=1", "agents.independent=true", "agents=recurrent_ppo", "market=elastic"),
     ],
 )
 def test_other_trainings_stay_in_self_play(override):
-    agents = run_of(override).agents
+    agents = run_of(*override.split()).agents
     assert (agents.league, agents.node_limits) == (None, "never") and agents.steps <= 7_000_000
 
 

@@ -186,7 +186,7 @@ def test_released_entries_on_recorded_demand_stay_valid(done, settings):
 
 def test_a_training_in_other_drawn_markets_is_not_reused(done):
     def jobs(weight):
-        learners = {"ppo": ["preset=provider_v4", f"drawn_markets.gpu_weight={weight}"]}
+        learners = {"ppo": ["preset=node", f"drawn_markets.gpu_weight={weight}"]}
         tasks = {"open": TINY | {"set": ["market=open"]}}
         Path("mine.yaml").write_text(yaml.safe_dump(MINE | {"learners": learners, "tasks": tasks}))
         return list(run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=.", "seeds=1"], "benchmark"), 1))

@@ -16,6 +16,7 @@ from wwwserve.reserve_model import load_reserve
 TUTORIAL = Path(__file__).parents[2] / "docs" / "algorithm.md"
 SMALL = "agents.networks=2 agents.schedule=constant curve_seeds=0"
 CLONE = "agents.imitation.epochs=1 agents.imitation.episodes=1"
+STUDIES = "hydra.searchpath=[pkg://benchmarks]"
 RUNS = {
     **{name: f"agents={name} env=tiny {SMALL}" for name in ("ppo", "maskable_ppo", "recurrent_ppo", "mappo", "league")},
     "independent": f"agents.independent=true env=tiny {SMALL}",
@@ -23,9 +24,9 @@ RUNS = {
     "quote_search": f"market=quotes env=tiny quote_search.share=2 quote_search.pairs=2 {SMALL} {CLONE}",
     "ppo_fleet": f"agents=ppo_fleet env=fleets {SMALL} {CLONE}",
     "node": f"preset=node drawn_markets.demand=counts.csv {SMALL}",
-    "provider": f"preset=provider mixture=[drawn-long-limits] {SMALL} {CLONE}",
-    "provider_v3": f"preset=provider_v3 drawn_markets.demand=counts.csv {SMALL}",
-    "provider_v4": f"preset=provider_v4 drawn_markets.demand=counts.csv {SMALL}",
+    "provider": f"{STUDIES} preset=provider mixture=[drawn-long-limits] {SMALL} {CLONE}",
+    "provider_v3": f"{STUDIES} preset=provider_v3 drawn_markets.demand=counts.csv {SMALL}",
+    "provider_v4": f"{STUDIES} preset=provider_v4 drawn_markets.demand=counts.csv {SMALL}",
     "finetune": f"preset=finetune env=tiny finetune.validation_episodes=2 {SMALL}",
     "reserve": "preset=reserve agents=ppo_reserve agents.demand=counts.csv agents.markets=1",
 }

@@ -241,7 +241,7 @@ class ReserveLearner:
 
 @dataclass(frozen=True)
 class DrawnMarkets:
-    """Markets of a training in place of `env`; conf/preset/provider_v3.yaml explains the fields. The defaults shape no reward."""
+    """Markets of a training in place of `env`; benchmarks/preset/provider_v3.yaml explains each. The defaults shape no reward."""
 
     scenario: str
     reserve: str

@@ -1,4 +1,4 @@
-"""The reward of a provider in drawn markets; conf/preset/provider_v3.yaml explains its weights."""
+"""The reward of a provider in drawn markets; benchmarks/preset/provider_v3.yaml explains its weights."""
 
 import numpy as np
 from numpy.typing import NDArray

@@ -1,5 +1,5 @@
 # @package _global_
-# The training of ppo_provider_v3. Stored runs name this preset; for a new one, use preset=node
+# The training of ppo_provider_v3: python train.py "hydra.searchpath=[pkg://benchmarks]" preset=provider_v3
 defaults:
   - override /env: markets
   - override /agents: maskable_ppo

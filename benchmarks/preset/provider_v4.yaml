@@ -1,5 +1,6 @@
 # @package _global_
-# The training of ppo_provider_v4: python train.py preset=provider_v4. provider_v3.yaml explains drawn_markets
+# The training of ppo_provider_v4: python train.py "hydra.searchpath=[pkg://benchmarks]" preset=provider_v4
+# provider_v3.yaml explains drawn_markets
 defaults:
   - override /env: waves
   - override /agents: maskable_ppo
