@@ -1,36 +1,59 @@
-"""Turns the bytes of a user's file into text, in whichever encoding an editor or a spreadsheet has saved it."""
+"""Turns the bytes of a user's file into text.
+
+A few names in a table of numbers do not tell its code page. So bytes that are not Unicode are shown as Western letters, and
+the functions here match and order such names in a way that holds for every code page of Windows.
+"""
 
 import codecs
 import io
-from typing import BinaryIO, TextIO
+import json
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import lru_cache
+from itertools import zip_longest
+from typing import TextIO
 
-_UTF_8 = "utf-8-sig"
-_OTHERS = ["utf_16", "cp1252", "cp1251", "cp1253", "cp932", "gb18030", "cp949", "cp950"]
-"""One code page of Windows for each script: a few names in a table of numbers cannot tell two Latin ones apart."""
-_UTF_16_MARKS = codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
-_BLOCK_BYTES = 2**20
-# a log may hold a cut character, or a row that another program has added
-codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[union-attr]
-
-
-def encoding_of(content: bytes) -> str:
-    """What is mostly UTF-8 is UTF-8. The library only estimates, and would read some rare symbols as Chinese."""
-    valid = content.decode(errors="ignore")
-    invalid_bytes = len(content) - len(valid.encode())
-    multibyte_characters = len(valid) - len(valid.encode("ascii", "ignore"))
-    if content.startswith(codecs.BOM_UTF8) or (invalid_bytes <= multibyte_characters and not content.startswith(_UTF_16_MARKS)):
-        return _UTF_8
-    from charset_normalizer import from_bytes
-
-    match = from_bytes(content, cp_isolation=_OTHERS, threshold=1.0).best()
-    return match.encoding if match else _UTF_8
+AS_WESTERN = "wwwserve.western"
+"""The name of the error handler."""
+_WESTERN = [bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(256)]
+_CODE_PAGES = [f"cp{number}" for number in (874, 932, 936, 949, 950, *range(1250, 1259))]
+_FIRST_TRAIL_BYTE = "@"
+"""In East Asian code pages, ASCII from here on can be the second half of a character."""
+codecs.register_error(
+    AS_WESTERN, lambda error: ("".join(_WESTERN[byte] for byte in error.object[error.start : error.end]), error.end)
+)  # type: ignore[union-attr]
 
 
-def text_stream(stream: BinaryIO) -> TextIO:
-    """The first block of whole lines that is not ASCII decides the encoding."""
-    blocks = iter(lambda: stream.read(_BLOCK_BYTES) + stream.readline(_BLOCK_BYTES), b"")
-    block = next((block for block in blocks if not block.isascii()), b"")
-    stream.seek(0)
-    if len(block) % 2:
-        block = block.removesuffix(b"\n")  # in UTF-16, that byte is half a character
-    return io.TextIOWrapper(stream, encoding_of(block), "wwwserve.latin-1")
+def decode(content: bytes) -> str:
+    """Read settings or keys, of which only the comments may be in a code page."""
+    return content.decode(json.detect_encoding(content), "replace")
+
+
+def text_stream(stream: io.BufferedReader, errors: str = AS_WESTERN) -> TextIO:
+    return io.TextIOWrapper(stream, json.detect_encoding(stream.peek(4)), errors)
+
+
+def restore_names(text: str, names: Iterable[str | None]) -> str:
+    """Give the words of these names their own letters back, wherever `text` has them in a code page."""
+    words = {word for name in names if name and not name.isascii() for word in name.split() if word not in text}
+    spellings = {spelling: word for word in sorted(words) for spelling in _spellings(word)}
+    pattern = "|".join(map(re.escape, sorted(spellings, key=len, reverse=True)))
+    return re.sub(pattern, lambda found: spellings[found[0]], text) if spellings else text
+
+
+@lru_cache(maxsize=1024)
+def _spellings(word: str) -> set[str]:
+    spellings = set()
+    for code_page in _CODE_PAGES:
+        with suppress(UnicodeEncodeError):
+            spellings.add(word.encode(code_page).decode("utf-8", AS_WESTERN))
+    return spellings
+
+
+def is_ordered_by_ascii(first: str, second: str) -> bool:
+    """Whether `first`, which sorts before `second`, does so whichever code page they were saved in."""
+    for previous, lower, higher in zip_longest(f" {first}", first, second, fillvalue=""):
+        if lower != higher:
+            return lower.isascii() if previous.isascii() else (lower or higher) < _FIRST_TRAIL_BYTE
+    return True

@@ -12,6 +12,7 @@ from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs.demand import traces
 from wwwserve.envs.demand.trace_requests import Row
 from wwwserve.envs.demand.traces import plain_name
+from wwwserve.text_encoding import restore_names
 
 MAX_BYTES = 128_000_000
 MAX_LINES = 3_000_000
@@ -49,6 +50,7 @@ def read_sheet(path: Path, stated: CountFormat, key: str, notes: list[str]) -> S
         text = traces.open_text(path, files).read(MAX_BYTES + 1)
     if len(text) > MAX_BYTES or text.count("\n") > MAX_LINES or max(map(text.count, ";\t,")) > MAX_CELLS:
         raise ValueError(f"must have at most {MAX_BYTES // 10**6} MB, {MAX_LINES:,} lines and {MAX_CELLS:,} cells; {SMALLER}")
+    text = restore_names(text, [stated.time_column, *(stated.label_columns or ()), *(stated.columns or ())])
     is_json = bool(re.match(r'\s*\{\s*"', text))
     header, rows, separator = _from_json(text) if is_json else _from_csv(text, stated.time_column, key)
     if len(rows) * len(header) > MAX_CELLS:

@@ -14,7 +14,8 @@ from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs.demand import count_kinds, traces
 from wwwserve.envs.demand.count_bins import HOUR_S, assign_bins
 from wwwserve.envs.demand.count_kinds import UNITS_S
-from wwwserve.envs.demand.count_layout import MAX_CELLS, MISSING, SMALLER, TOTAL, Sheet, read_sheet
+from wwwserve.envs.demand.count_layout import MAX_CELLS, MISSING, SMALLER, Sheet, read_sheet
+from wwwserve.envs.demand.count_sums import without_sums
 
 KEY = "env.recorded"
 _FORMATTED = re.compile(r"(?P<number>.*?)\s*(?P<prefix>[kKM]|Mil)?\s*((req|ops|c)/(?P<per>s|m|min))?", re.DOTALL)
@@ -72,7 +73,7 @@ def _read(path: Path, stated: CountFormat, key: str, kind_of: Callable[..., coun
         block[bins[rows]] = values[rows]
     assumed = defaultdict(list)  # the series of each assumption and its setting
     if stated.columns is None:
-        chosen = _without_total(_without_gauges(chosen, metrics, counts), names, counts)
+        chosen = without_sums(_without_gauges(chosen, metrics, counts), names, counts, key)
         chosen = _without_subsets(chosen, sheet.names * len(series))
         assumed["left out {} as totals or other quantities", "columns"] = np.delete(names, chosen).tolist()
         assumed["read {} as requests", "columns"] = [names[column] for column in chosen if column not in named]
@@ -139,15 +140,6 @@ def _stated_columns(wanted: tuple[str, ...], names: list[str], headers: list[str
         if name not in names + headers:
             raise ValueError(f"has no column {name}; {suggest(name, names)}")
     return [column for name in wanted for column in range(len(names)) if name in (names[column], headers[column])]
-
-
-def _without_total(columns: list[int], names: list[str], counts: np.ndarray) -> list[int]:
-    half = np.nansum(counts[:, columns], axis=1) / 2.0
-    totals = [column for column in columns if any(map(TOTAL.fullmatch, count_kinds.words(names[column]).split()))]
-    for total in totals if len(totals) < len(columns) else ():
-        if np.isclose(np.nan_to_num(counts[:, total]), half, rtol=0.01).mean() > 0.9:
-            return [column for column in columns if column != total]
-    return columns
 
 
 def _without_subsets(columns: list[int], headers: list[str]) -> list[int]:

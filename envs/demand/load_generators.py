@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, TextIO
 
 import numpy as np
 
@@ -13,6 +13,11 @@ _VLLM = ("start_times", "input_lens", "output_lens")
 _FIELDS = [(*paths, name) for paths, name in zip((START, PROMPT, OUTPUT), _VLLM, strict=True)]
 MARKS = re.compile(r'"(total_input_tokens|input_lens|request_start_ns|benchmarks|start_time)"\s*:')
 """Keys that occur in such results."""
+
+
+def has_marks(text: TextIO) -> bool:
+    text.seek(0)
+    return any(map(MARKS.search, iter(lambda: text.read(1 << 22) + text.readline(1 << 22), "")))
 
 
 def read(documents: Iterable[Any]) -> tuple[np.ndarray, int]:

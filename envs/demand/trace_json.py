@@ -6,11 +6,24 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any, TextIO
 
+from wwwserve.envs import memory
+
+MAX_ROW_BYTES = 64_000_000
+SMALLER = "write one request on each line, in order of time, and leave out the texts of prompts and answers"
+_COPIES = 3
+_BYTES_PER_VALUE = 60
+"""With these two, a JSON document's text and commas give the memory that parsing it takes."""
 _HEAD = 100
 """Objects whose keys make the header."""
 _COMMENT = re.compile(r"^[ \t]*(#|//|```).*", re.MULTILINE)
+
+
+def row_size_error(line: int) -> ValueError:
+    rule = f"a row must have at most {MAX_ROW_BYTES / 1e6:g} MB, got more"
+    return ValueError(f"line {line}: {rule}; look for a quote that is not closed, or {SMALLER}")
 
 
 def is_json(text: TextIO) -> bool:
@@ -19,14 +32,33 @@ def is_json(text: TextIO) -> bool:
 
 def documents(text: TextIO) -> Iterator[Any]:
     """The JSON values of a file: one on each line, or one on many lines."""
-    text.seek(0)
-    content, decoder, end, token = _COMMENT.sub("", text.read()), json.JSONDecoder(), 0, re.compile(r"\S")
+    content, decoder, end, token = _COMMENT.sub("", _read_whole(text)), json.JSONDecoder(), 0, re.compile(r"\S")
     while start := token.search(content, end):
         try:
             document, end = decoder.raw_decode(content, start.start())
         except json.JSONDecodeError as error:
-            raise ValueError(f"must be JSON: {error}; correct it, or check whether the file is truncated") from None
+            raise ValueError(f"must be JSON: {_explain(error)}; correct it, or check whether the file is truncated") from None
         yield document
+
+
+def _read_whole(text: TextIO) -> str:
+    text.seek(0)
+    limit = memory.limit_bytes()
+    blocks, needed = [], 0
+    while block := text.read(1 << 22):
+        needed += _COPIES * len(block) + _BYTES_PER_VALUE * block.count(",")
+        if needed > limit:
+            raise ValueError(
+                f"as one JSON document, needs more than the {limit / 1e9:,.1f} GB that this process may use; {SMALLER}"
+            )
+        blocks.append(block)
+    return "".join(blocks)
+
+
+def _explain(error: json.JSONDecodeError) -> str:
+    """In East Asian code pages, the second byte of a character can be a backslash."""
+    has_trail_byte = re.search(r"[^\0-\x7f]\\", error.doc[max(error.pos - 200, 0) : error.pos + 1])
+    return f"{error}; save the file as UTF-8 if it is not" if has_trail_byte else str(error)
 
 
 def rows(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tuple[int, list[str]]]:
@@ -54,21 +86,24 @@ def _as_table(numbered: Iterator[tuple[int, Any]]) -> Iterator[tuple[int, list[s
 def records(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tuple[int, Any]]:
     """Number the lines of JSON Lines, which are read as needed, or the elements of an array."""
     first = None
-    with suppress(json.JSONDecodeError):
+    with suppress(json.JSONDecodeError):  # as in a document that is longer than a row
         first = json.loads(next((line for _, line in _lines(text)), ""))
     if not isinstance(first, dict) or _requests_in(first, has_columns) != [first]:
         yield from enumerate((record for document in documents(text) for record in _requests_in(document, has_columns)), 1)
         return
     for number, line in _lines(text):
+        if len(line) > MAX_ROW_BYTES:
+            raise row_size_error(number)
         try:
             yield number, json.loads(line)
         except json.JSONDecodeError as error:
-            raise ValueError(f"row {number}: must be one JSON object: {error}; write one request on each line") from None
+            raise ValueError(f"row {number}: must be one JSON object: {_explain(error)}; write one request on each line") from None
 
 
 def _lines(text: TextIO) -> Iterator[tuple[int, str]]:
     text.seek(0)
-    return ((number, line) for number, line in enumerate(iter(text.readline, ""), 1) if line.strip() and not _COMMENT.match(line))
+    lines = iter(partial(text.readline, MAX_ROW_BYTES + 1), "")
+    return ((number, line) for number, line in enumerate(lines, 1) if line.strip() and not _COMMENT.match(line))
 
 
 def _requests_in(document: Any, has_columns: Callable[[list[str]], bool]) -> list[Any]:

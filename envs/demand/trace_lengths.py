@@ -17,6 +17,7 @@ import numpy as np
 
 from wwwserve.envs.demand import load_generators, trace_json, trace_sessions, traces
 from wwwserve.envs.demand.trace_formats import TraceFormatName
+from wwwserve.envs.demand.trace_json import MAX_ROW_BYTES
 from wwwserve.envs.demand.trace_requests import RELEVANT, RequestRows, Row
 from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.envs.demand.traces import TraceFormat
@@ -27,8 +28,6 @@ SHARES = sorted([*(step / 40 for step in range(37)), 0.001, 0.01, 0.49, 0.495, 0
 MAX_TOKENS = 10_000_000
 MAX_BYTES = 2_000_000_000
 """Of a log, unpacked."""
-MAX_RECORD_BYTES = 64_000_000
-"""Of what has to be parsed at once: a row, or a JSON document."""
 _BLOCK = 16_384
 _COLUMNS = traces.COLUMNS[1:]
 _NAME_COLUMNS = "name the file's columns with lengths: {log: FILE, prompt_column: NAME, output_column: NAME}"
@@ -41,7 +40,7 @@ Summary = tuple[tuple[str, str], int, int, tuple[float, ...], tuple[float, ...]]
 
 
 class _LimitedText:
-    """A text file that refuses to read beyond the limits."""
+    """A text file that refuses to read beyond the limits. That of a row also holds for a JSON document."""
 
     def __init__(self, text: TextIO) -> None:
         self._text = text
@@ -50,11 +49,11 @@ class _LimitedText:
     def seek(self, position: int) -> None:
         self._position = self._record_start = self._text.seek(position)
 
-    def read(self, size: int | None = None) -> str:
-        return self._counted(self._text.read(size or MAX_RECORD_BYTES + 1))
+    def read(self, size: int) -> str:
+        return self._counted(self._text.read(size))
 
-    def readline(self) -> str:
-        return self._counted(self._text.readline(MAX_RECORD_BYTES + 1))
+    def readline(self, size: int) -> str:
+        return self._counted(self._text.readline(size))
 
     def limit_each(self, rows: Iterator[Row]) -> Iterator[Row]:
         for row in rows:
@@ -64,8 +63,8 @@ class _LimitedText:
 
     def _counted(self, text: str) -> str:
         self._position += len(text)
-        if self._position - self._record_start > MAX_RECORD_BYTES:
-            rule = f"a JSON document or a row must have at most {MAX_RECORD_BYTES / 1e6:g} MB, got more"
+        if self._position - self._record_start > MAX_ROW_BYTES:
+            rule = f"a JSON document or a row must have at most {MAX_ROW_BYTES / 1e6:g} MB, got more"
             raise ValueError(f"{rule}; write one request on each line, as CSV or JSON Lines")
         return text
 

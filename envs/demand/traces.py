@@ -4,6 +4,7 @@ import csv
 import gzip
 import io
 import itertools
+import json
 import logging
 import math
 import re
@@ -22,10 +23,11 @@ import numpy as np
 
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions
 from wwwserve.envs.demand.trace_formats import TraceFormatName
+from wwwserve.envs.demand.trace_json import MAX_ROW_BYTES, row_size_error
 from wwwserve.envs.demand.trace_requests import RequestRows, Row
 from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.market.market_config import Range
-from wwwserve.text_encoding import text_stream
+from wwwserve.text_encoding import AS_WESTERN, is_ordered_by_ascii, restore_names, text_stream
 
 _FOLDER = resources.files("wwwserve.envs.demand") / "data" / "traces"
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
@@ -267,6 +269,7 @@ def _read_played(path: str, count: int, until_s: float, form: TraceFormat, has_s
         trace = _read(path, form, _Window(count, until_s))
     except _UnsortedError:
         trace = _read(path, form)
+    _refuse_unknown_order(path, form, trace)
     values = trace.values
     if (first_s := values[0, 0]) >= until_s:
         _LOG.warning(
@@ -289,6 +292,28 @@ def _read_played(path: str, count: int, until_s: float, form: TraceFormat, has_s
         # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
         dealt = [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in _deal(path, count, trace, links)]
     return _Played(dealt, longest, float(values[-1, 0]))
+
+
+def _refuse_unknown_order(path: str, form: TraceFormat, trace: _Trace) -> None:
+    """Providers get their requests in the order of their names, which must not depend on a code page."""
+    pairs = [pair for pair in itertools.pairwise(trace.providers) if not is_ordered_by_ascii(*map(_with_padded_numbers, pair))]
+    if not pairs:
+        return
+    unseen = {name for pair in pairs for name in pair}  # in the part of the file that is Unicode
+    is_unicode = True
+    with ExitStack() as files:
+        for line in _lines(open_text(path, files, errors="replace")):
+            is_unicode &= "\N{REPLACEMENT CHARACTER}" not in line
+            unseen = {name for name in unseen if name not in line and json.dumps(name).lower() not in line.lower()}
+            if not unseen:
+                return
+    if is_unicode:  # and has quoted a name in another way
+        return
+    first, second = next(pair for pair in pairs if unseen.intersection(pair))
+    raise ValueError(
+        f"{path}: is not Unicode, so the order of the providers {first!r} and {second!r} depends on a code page "
+        "that it does not state; save it as UTF-8, or number the providers"
+    )
 
 
 def _report(path: str, trace: _Trace, until_s: float, sessions: str) -> None:
@@ -334,7 +359,7 @@ def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.T
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
         requests = RequestRows(header, table, find_columns(header, form), form.format)
         rows = list(itertools.islice((row for row in requests if row[0] not in trace.failed_rows), len(trace.order)))
-    columns = [plain_name(name) for name in header]
+    columns = [plain_name(restore_names(name, [form.session_column])) for name in header]
     return [
         (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
         for i, prompt in zip(trace.order, trace.values[:, 1], strict=True)
@@ -381,7 +406,7 @@ def _read(path: str | Path, form: TraceFormat, window: _Window | None = None) ->
         try:
             header, rows, separator = find_table(text, is_json, form)
         except ValueError as error:
-            if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
+            if not is_json or not load_generators.has_marks(text):
                 raise
             if replace(form, format=None) != TraceFormat():
                 raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
@@ -408,6 +433,8 @@ def naming_errors(source: str | Path) -> Iterator[None]:
         yield
     except (OSError, EOFError, zlib.error) as error:
         raise ValueError(f"{source}: cannot be read: {error}") from None
+    except MemoryError:
+        raise ValueError(f"{source}: does not fit in memory; {trace_json.SMALLER}") from None
     except (ValueError, csv.Error) as error:
         raise ValueError(f"{source}: {error}") from None
 
@@ -518,7 +545,7 @@ def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
     found = {name for _, row in table for name in row[len(COLUMNS) :] if name and not SPREADSHEET_ERROR.match(f"{name},")}
     if all(re.fullmatch(r"[+-]?\d+([.,]\d*)?([eE][+-]?\d+)?", name) for name in found):
         return table, ()
-    providers = tuple(sorted(found, key=lambda name: (re.sub(r"\d+", lambda digits: digits[0].zfill(20), name), name)))
+    providers = tuple(sorted(found, key=lambda name: (_with_padded_numbers(name), name)))
     indices = {name: str(index) for index, name in enumerate(providers)}
     for number, row in table:
         if row[-1] not in indices:
@@ -526,11 +553,15 @@ def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
     return [(number, [*row[:-1], indices[row[-1]]]) for number, row in table], providers
 
 
+def _with_padded_numbers(name: str) -> str:
+    return re.sub(r"\d+", lambda digits: digits[0].zfill(20), name)
+
+
 def _is_shipped(path: str | Path) -> bool:
     return str(path) in names() and not Path(path).is_file()
 
 
-def open_text(path: str | Path, files: ExitStack) -> TextIO:
+def open_text(path: str | Path, files: ExitStack, errors: str = AS_WESTERN) -> TextIO:
     """Open a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
     file = _FOLDER / f"{path}.csv" if _is_shipped(path) else Path(path)
     if not file.is_file():
@@ -550,13 +581,13 @@ def open_text(path: str | Path, files: ExitStack) -> TextIO:
             raise ValueError(
                 f"a parquet file needs pandas and pyarrow (pip install pandas pyarrow), or save it as CSV: {error}"
             ) from None
-    return files.enter_context(text_stream(data))
+    return files.enter_context(text_stream(data, errors))
 
 
 def _lines(text: TextIO) -> Iterator[str]:
     """Lines from the start of a file, which is rewound when the first one is asked for."""
     text.seek(0)
-    yield from iter(text.readline, "")
+    yield from iter(partial(text.readline, MAX_ROW_BYTES + 1), "")
 
 
 def find_table(
@@ -608,18 +639,20 @@ def _without_header(header: list[str], rows: Iterator[Row]) -> Iterator[Row]:
 
 def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
     """Rows of a CSV file that are neither blank nor comments."""
-    begins_row = True  # otherwise a line continues a quoted cell
+    row_bytes = 0  # so far; above 0, a line continues a quoted cell
 
     def uncommented() -> Iterator[str]:
-        nonlocal begins_row
+        nonlocal row_bytes
         for line in lines:
-            is_comment = begins_row and line.startswith("#") and not SPREADSHEET_ERROR.match(line)
-            begins_row = False
+            is_comment = not row_bytes and line.startswith("#") and not SPREADSHEET_ERROR.match(line)
+            row_bytes += len(line)
+            if row_bytes > MAX_ROW_BYTES:
+                raise row_size_error(reader.line_num + 1)
             yield "\n" if is_comment else line
 
     reader = csv.reader(uncommented(), delimiter=separator)
     for row in reader:
-        begins_row = True
+        row_bytes = 0
         if "".join(row).strip():
             yield reader.line_num, row
 
@@ -627,6 +660,8 @@ def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
 def find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
     """Find COLUMNS and PROVIDER in a row; where all have their exact names, capitals and public traces don't matter."""
     given = form.columns
+    if not all(map(str.isascii, given.values())):
+        header = [restore_names(name, given.values()) for name in header]
     if not {*COLUMNS, *given.values()} <= set(header):
         header, given = [plain_name(name) for name in header], {column: plain_name(name) for column, name in given.items()}
     index = {name: i for i, name in enumerate(header)}

@@ -5,7 +5,6 @@ Keys are neither logged nor forwarded: `passed_in` (execution/request.py) remove
 
 import hmac
 import io
-import json
 import math
 import os
 import re
@@ -21,6 +20,7 @@ import orjson
 from live_bridge.http.token_bucket import WINDOW_S, TokenBucket
 from live_bridge.http.types import JSON, Headers
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.text_encoding import decode
 
 LONGEST_RETRY_S = 120
 """OpenAI's client gives up when it shall wait longer."""
@@ -199,11 +199,6 @@ class ApiKeys:
 
 def today() -> date:
     return datetime.now(UTC).date()
-
-
-def decode(content: bytes) -> str:
-    """Decode a file of keys as any editor has saved it: only its comments can have other characters than ASCII."""
-    return content.decode(json.detect_encoding(content), errors="replace")
 
 
 def _lines(text: str) -> Iterator[tuple[int, list[str]]]:

@@ -12,11 +12,12 @@ from datetime import date
 from hashlib import sha256
 from pathlib import Path
 
-from live_bridge.api.auth import NEVER, OPERATOR, REVOKED, ApiKey, ApiKeysError, decode, parse_key, read, today, with_shared_limits
+from live_bridge.api.auth import NEVER, OPERATOR, REVOKED, ApiKey, ApiKeysError, parse_key, read, today, with_shared_limits
 from live_bridge.node.stored_settings import command_settings
 from live_bridge.tables import print_table
 from wwwserve.atomic_io import replace_file
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.text_encoding import decode
 
 HEAD = ("name", "id", "role", "valid until", "tier", "requests per minute", "tokens per minute")
 

@@ -32,7 +32,7 @@ from live_bridge.http.connecting import AddressGuard
 from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
 from live_bridge.redaction import without_variables
 from wwwserve.market.engine_model import BLOCK_TOKENS
-from wwwserve.text_encoding import encoding_of
+from wwwserve.text_encoding import decode
 
 LOG = logging.getLogger(__name__)
 ANSWER_BYTES = 16 * 2**20
@@ -794,9 +794,8 @@ def engine_key(settings: NodeSettings) -> Headers:
         inherited = settings.engine.inherited_key
         return [(b"authorization", b"Bearer " + inherited)] if inherited else []
     try:
-        content = Path(path).read_bytes()
-        key = content.decode(encoding_of(content)).strip()
-    except (OSError, UnicodeDecodeError) as error:
+        key = decode(Path(path).read_bytes()).strip()
+    except OSError as error:
         raise UserError(f"engine.api_key_file: {path}: cannot be read: {error}") from None
     if not key.isascii():
         raise UserError(f"engine.api_key_file: {path}: must hold a key of ASCII characters; remove the others")

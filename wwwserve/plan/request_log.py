@@ -25,6 +25,7 @@ from wwwserve.envs.demand.trace_usage import CACHE_READ, letters
 from wwwserve.envs.demand.traces import TraceFormat
 from wwwserve.plan import log_numbers
 from wwwserve.plan.history import MAX_TOKENS, MINUTE_S, REQUEST, History, Requests, choose_model, in_order
+from wwwserve.text_encoding import restore_names
 
 _BLOCK = 16_384
 _MODEL_COLUMNS = ("model_group", "model", "model_name")
@@ -80,7 +81,7 @@ class _Log:
 
     def column(self, *names: str | None) -> int | None:
         """The index of the first of these columns that exists. The header of a JSON file grows while it is read."""
-        known = [*map(letters, self._header)]
+        known = [letters(restore_names(name, names)) for name in self._header]
         return next((known.index(plain) for name in names if name and (plain := letters(name)) in known), None)
 
     def _cells(self, rows: list[Row], index: int | None) -> list[str]:
@@ -102,6 +103,8 @@ class _Log:
         """Keep the rows of the model that an engine has answered."""
         if columns := [index for name in _MODEL_COLUMNS if (index := self.column(name)) is not None]:
             names = list(zip(*(self._cells(rows, index) for index in columns), strict=True))
+            if self._model and not self._model.isascii():
+                names = [tuple(restore_names(name, [self._model]) for name in one) for one in names]
             for one, count in Counter(names).items():
                 if name := self._model if self._model in one else next(filter(None, one), None):
                     self.models[name] += count
@@ -388,11 +391,12 @@ def read(path: str, model: str | None, form: TraceFormat) -> History:
                     return _read_table(path, text, replace(form, provider_column=None, round_robin=True), model)
             except ValueError as error:
                 assert text is not None
-                text.seek(0)
-                if isinstance(error, ConfigError) or not any(map(load_generators.MARKS.search, text)):
+                if isinstance(error, ConfigError) or not load_generators.has_marks(text):
                     raise
     except ConfigError:
         raise
+    except MemoryError:
+        raise ConfigError(f"{path}: does not fit in memory; {trace_json.SMALLER}") from None
     except (OSError, EOFError, zlib.error, csv.Error, ValueError) as error:
         raise ConfigError(f"{path}: {str(error).replace('trace_format.', '--trace-format ')}") from None
     try:

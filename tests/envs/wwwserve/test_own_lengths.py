@@ -102,7 +102,7 @@ def test_unknown_columns_can_be_named(tmp_path):
 )
 def test_a_bad_or_oversized_log_is_refused(tmp_path, monkeypatch, text, words):
     monkeypatch.setattr(trace_lengths, "MAX_BYTES", 200_000)
-    monkeypatch.setattr(trace_lengths, "MAX_RECORD_BYTES", 100_000)
+    monkeypatch.setattr(trace_lengths, "MAX_ROW_BYTES", 100_000)
     (tmp_path / "log").write_text(text)
     with pytest.raises(ValueError, match=words):
         lengths.resolve(tmp_path / "log")
