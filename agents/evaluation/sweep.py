@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from rich.text import Text
 from wwwserve.agents.evaluation import marl_eval
 from wwwserve.agents.evaluation.results import Array, quote_note, show
 from wwwserve.agents.evaluation.statistics import cell, difference_over_runs, mean_over_runs
+from wwwserve.agents.evaluation.trained_game import describe_stored_limits
 from wwwserve.agents.evaluation.variants import variants_of
 from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.atomic_io import write_results
@@ -51,6 +53,11 @@ class _Run:
         return dict(self.stored.get("rival", {}).get("per_seed", {}))
 
     @property
+    def limits(self) -> Mapping[str, Any]:
+        """Those of its scenario."""
+        return self.stored["config"]["env"].get("limits") or {}
+
+    @property
     def reward(self) -> tuple[object, ...]:
         """What its welfare measures. A fleet has a reward of its own."""
         env = self.stored["config"]["env"]
@@ -71,13 +78,18 @@ def report_sweep(folder: Path) -> None:
     variants = read_variants(folder)
     if not variants:
         return
+    is_served, metrics = _compared(variants)
     tasks: dict[str, dict[str, list[marl_eval.Training]]] = {}
+    curves: dict[str, dict[str, list[marl_eval.Curve]]] = {}
     for label, runs in variants.items():
         words = [word for word in label.split() if not word.startswith("env=")]  # the scenario is the task
         algorithm = " ".join(words) or runs[0].stored["config"]["agents"]["name"]
-        trainings = [marl_eval.Training(run.own["agent_steps"] or 0, run.metrics) for run in runs]
-        tasks.setdefault(runs[0].stored["scenario"], {}).setdefault(algorithm, []).extend(trainings)
-    write_results(folder / marl_eval.FILE, marl_eval.marl_eval(tasks))
+        task = partial(marl_eval.task_name, runs[0].stored["scenario"], runs[0].limits)
+        for run in runs:
+            training = marl_eval.Training(run.own["agent_steps"] or 0, metrics[run.folder])
+            tasks.setdefault(task(is_served=is_served), {}).setdefault(algorithm, []).append(training)
+            curves.setdefault(task(), {}).setdefault(algorithm, []).append(marl_eval.learning_curve(run.folder))
+    write_results(folder / marl_eval.FILE, marl_eval.marl_eval(tasks, curves))
     counts = {len(runs) for runs in variants.values()}
     print(f"wrote {folder / marl_eval.FILE}" + (f", with the first {min(counts)} runs of each variant" if len(counts) > 1 else ""))
     show(sweep_table(variants))
@@ -95,16 +107,34 @@ def _position(run: Path) -> int:
     return int(number) if number.isdecimal() else -1
 
 
-def sweep_table(variants: Variants) -> Table:
-    """The condition is that with which each run has ended, if all have the same."""
+def _compared(variants: Variants) -> tuple[bool, dict[Path, dict[str, Any]]]:
+    """Return whether all runs have ended served as trained, and their metrics in that way or else in their scenario."""
     everyone = [run for runs in variants.values() for run in runs]
     is_served = all(run.served for run in everyone)
     metrics = {run.folder: run.served if is_served else run.metrics for run in everyone}
     episodes = min(len(one["welfare"]) for one in metrics.values())
+    return is_served, {folder: {name: values[:episodes] for name, values in one.items()} for folder, one in metrics.items()}
+
+
+def _limits_note(variants: Variants, *, is_served: bool) -> str:
+    """Name the limits of all runs. Each card has its own advice, so those of one variant may differ."""
+    runs_by_limits: dict[str, list[str]] = {}
+    for run in (run for runs in variants.values() for run in runs):
+        served = run.stored.get("rival", {}).get("played_under", "under the limits of its card")  # 0.18.0 has not named them
+        runs_by_limits.setdefault(served if is_served else describe_stored_limits(run.limits), []).append(run.folder.name)
+    if len(runs_by_limits) == 1:
+        return f"Each run has played {next(iter(runs_by_limits))}."
+    return " ".join(f"Played {limits}: {', '.join(runs)}." for limits, runs in runs_by_limits.items())
+
+
+def sweep_table(variants: Variants) -> Table:
+    """The condition is that with which each run has ended, if all have the same."""
+    is_served, metrics = _compared(variants)
+    episodes = min(len(one["welfare"]) for one in metrics.values())
     means = [name for name in _MEANS if all(None not in one.get(name, [None]) for one in metrics.values())][:2]
 
     def values(runs: Sequence[_Run], metric: str) -> Array:
-        return np.array([metrics[run.folder][metric][:episodes] for run in runs])
+        return np.array([metrics[run.folder][metric] for run in runs])
 
     condition = "served as trained" if is_served else "under the scenario's limits"
     table = Table(title=f"Means of {episodes} evaluation episodes, {condition}")
@@ -124,7 +154,7 @@ def sweep_table(variants: Variants) -> Table:
             *([cell(mean_over_runs(values(runs, "owner_gain")), "+z,.0f")] if is_served else []),
         )
         table.add_row(*map(Text, cells))
-    table.caption = Text(" ".join(filter(None, _notes(variants))))
+    table.caption = Text(" ".join(filter(None, [_limits_note(variants, is_served=is_served), *_notes(variants)])))
     return table
 
 

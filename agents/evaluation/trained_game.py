@@ -82,8 +82,12 @@ def limits_on_card(name: str, card: Mapping[str, Any], simulation: Simulation) -
 
 def describe_limits(scenario: OwnerLimits, limits: Limits = None) -> str:
     """Say under which limits a seat plays in a scenario, as the settings of `env.limits` that differ from their defaults."""
-    in_force = scenario if limits is None else scenario.on_node(limits)
-    stated = {key: value for key, value in vars(in_force).items() if value != getattr(OwnerLimits, key)}
+    return describe_stored_limits(vars(scenario if limits is None else scenario.on_node(limits)))
+
+
+def describe_stored_limits(limits: Mapping[str, Any]) -> str:
+    """Do the same for the plain values of a scenario's `limits`."""
+    stated = {key: value for key, value in limits.items() if value != getattr(OwnerLimits, key, None)}
     words = [f"{key}={str(value).lower() if isinstance(value, bool) else _shown(value)}" for key, value in stated.items()]
     return f"under the limits {' '.join(words)}" if words else "without limits"
 

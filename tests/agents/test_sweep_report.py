@@ -48,6 +48,18 @@ def test_runs_that_all_end_served_as_trained_are_compared_in_that_way(tmp_path, 
         rival = {"per_seed": {"welfare": [500] * 4, "owner_gain": [7] * 4}}
         file.write_text(json.dumps(json.loads(file.read_text()) | {"rival": rival}))
     assert rows_of(tmp_path, capsys)[0][-2:] == ["500 / 500", "+7 [+7, +7]"]
+    runs = json.loads((tmp_path / "marl_eval.json").read_text())["wwwserve"]["tiny served as trained"]["ppo_tiny"]
+    assert runs["run_1"]["absolute_metrics"] == rival["per_seed"]
+
+
+def test_the_file_has_equally_many_points_of_each_learning_curve(tmp_path):
+    for seed, points in enumerate(["10,1\n20,\n30,2\n", "10,1\n20,9\n20,3\n40,4\n"]):
+        write_run(tmp_path, 1000, seed)
+        (tmp_path / f"{seed}_run/metrics.csv").write_text(f"agent_steps,curve/welfare\n{points}")
+    report_sweep(tmp_path)
+    runs = json.loads((tmp_path / "marl_eval.json").read_text())["wwwserve_learning"]["tiny learning curve"]["ppo_tiny"]
+    first, last = {"step_count": 10, "welfare": [1]}, {"step_count": 40, "welfare": [4]}
+    assert runs["run_1"] == {"step_0": first, "step_1": last, "absolute_metrics": {"welfare": [4]}}
 
 
 def test_welfare_is_plain_and_has_no_difference_under_other_weights(tmp_path, capsys):
