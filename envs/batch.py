@@ -604,6 +604,13 @@ class BatchedMarket:
             "revenue": self._per_provider("driver", "revenue_micro") / MICRO,
         }
 
+    def books(self) -> dict[str, NDArray[np.float64]]:
+        """Credits received (`earnings`) and paid (`spending`) since the reset, (networks, providers).
+
+        Beside prices, they count the standby charge, late fees, the fees of judges, and stake won or lost in duels.
+        """
+        return {name: self._per_provider("driver", f"{name}_micro") / MICRO for name in ("earnings", "spending")}
+
     def profits(self) -> NDArray[np.float64]:
         """Each provider's rewards for credits, tokens and its GPU since the reset, (networks, providers)."""
         return self._per_provider("driver", "profit")

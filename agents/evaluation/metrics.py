@@ -254,7 +254,7 @@ def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float)
     latency = np.where(answered, rows["latency_s"], horizon_s - rows["arrival_s"])
     count = np.bincount(rows["origin"], minlength=providers).astype(np.float64)
     known = np.where(count > 0, count, math.nan)
-    executors = outcomes["executor"][outcomes["status"] == FINISHED]
+    executors = outcomes["executor"][(outcomes["status"] == FINISHED) | (outcomes["delegated"] != 0)]  # even if no user got it
     return {
         "slo_attainment": np.bincount(rows["origin"], attained, providers) / known,
         "latency_s_mean": np.bincount(rows["origin"], latency, providers) / known,

@@ -148,4 +148,5 @@ def pay(world: SimTables, request: SimRequest) -> None:
     seller = request.executor
     world.account[seller].credit_micro += request.bill_micro
     world.node[seller].income_micro += request.bill_micro
+    world.driver[seller].earnings_micro += request.bill_micro
     record_sale(world, request, seller, request.bill_micro)

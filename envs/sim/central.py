@@ -2,6 +2,7 @@
 
 from wwwserve.envs.demand.sessions import remember_host
 from wwwserve.envs.sim.balancers import balance, in_flight, is_candidate
+from wwwserve.envs.sim.requests import record_holder
 from wwwserve.envs.sim.state import CENTRAL, OMNISCIENT, PAPER_CENTRAL, SimTables
 from wwwserve.market import admission, deadlines, engine_model, protocol, provider
 from wwwserve.market.action import TIERS
@@ -150,6 +151,7 @@ def schedule(w: SimTables, g: int, r: int, now: float) -> None:
         return
     w.request[r].state = REMOTE
     w.request[r].executor = q
+    record_holder(w, w.request[r], q)
     w.node[g].delegated_out += 1
     w.driver[q].inbound += 1
     send(w, w.node[g].network, now + delay_s(w, g, q), protocol.DISPATCH, r, q)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from wwwserve.envs.demand.sessions import remember_host
+from wwwserve.envs.sim.requests import record_holder
 from wwwserve.envs.sim.state import SimRequest, SimTables
 from wwwserve.envs.sim.wake import set_wake
 from wwwserve.market import capacity, engine_model, membership, protocol, provider
@@ -86,6 +87,7 @@ def _hand_to(world: SimTables, host: int, index: int, now: float) -> None:
     request = world.request[index]
     request.moved += host - request.origin
     request.origin = request.executor = host
+    record_holder(world, request, host)
     remember_host(world, request, host)
     protocol.enqueue(world, host, index, now, 1)
     set_wake(world, host)

@@ -4,7 +4,7 @@ from wwwserve.envs.demand.workload import next_arrival_s
 from wwwserve.envs.sim import standby
 from wwwserve.envs.sim.central import schedule
 from wwwserve.envs.sim.fleets import spec_of
-from wwwserve.envs.sim.requests import as_asked, fail_request
+from wwwserve.envs.sim.requests import as_asked, fail_request, record_holder
 from wwwserve.envs.sim.state import MARKET_DISPATCH
 from wwwserve.market import engine_model, ledger, linked_list, membership, protocol
 from wwwserve.market.action import TIERS
@@ -95,6 +95,7 @@ def _reclaim(w, g, r, now):
     elif w.node[g].online == 0:
         fail_request(w, r)
     else:
+        record_holder(w, request, g)
         protocol.cancel_duel(w, r)
         protocol.judge_quote(w, g, request, True, now)
         if w.setting[0].dispatch == MARKET_DISPATCH:

@@ -9,7 +9,7 @@ from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.forecast import record_answer
 from wwwserve.market.jit import jit
 from wwwserve.market.market_config import MICRO
-from wwwserve.market.queues import HONEST, NEVER, NONE, free_request
+from wwwserve.market.queues import HONEST, NEVER, NONE, USER, free_request
 
 
 @jit
@@ -105,6 +105,22 @@ def record_sale(world: SimTables, request: SimRequest, seller: int, paid_micro: 
     world.driver[seller].revenue_micro += paid_micro
     if request.log_row != NONE:
         world.log[request.log_row].price = paid_micro / MICRO
+
+
+@jit
+def record_holder(world: SimTables, request: SimRequest, host: int) -> None:
+    """Name the provider that now holds a user's request, which stays its executor if no answer comes."""
+    if request.kind == USER and request.answered == 0 and request.log_row != NONE:
+        world.log[request.log_row].executor = host - world.node[host].first
+
+
+@jit
+def record_seller(world: SimTables, request: SimRequest, seller: int) -> None:
+    """Name the peer that has answered a user's request."""
+    if request.log_row != NONE:
+        row = world.log[request.log_row]
+        row.seller = row.executor = seller - world.node[seller].first
+        row.delegated = 1
 
 
 @jit

@@ -1,5 +1,6 @@
 """Keeps the simulated providers' accounts of the standby charge (market/standby.py)."""
 
+from wwwserve.envs.sim import books
 from wwwserve.envs.sim.state import SimRequest, SimTables
 from wwwserve.market import ledger, standby
 from wwwserve.market.gossip import peer_row
@@ -48,7 +49,8 @@ def settle(world: SimTables, request: SimRequest, host: int, is_in_time: bool) -
     """Take the charge out of the escrow. It is no part of the price, which late fees, limits and policies go by."""
     request.held_micro -= request.standby_micro
     if is_in_time:
-        ledger.capture(world.account, request.origin, host, request.standby_micro, world.terms[0].escrow)
+        paid = ledger.capture(world.account, request.origin, host, request.standby_micro, world.terms[0].escrow)
+        books.book(world, request.origin, host, paid)
     else:
         ledger.refund(world.account, request.origin, request.standby_micro, world.terms[0].escrow)
     request.standby_micro = 0

@@ -243,6 +243,9 @@ class Driver:
     avoidable_misses: int  # since the last step
     sales: int  # requests that it was paid for in this episode
     revenue_micro: int  # for them
+    earnings_micro: int  # all that it has received in this episode; see books.py
+    spending_micro: int
+    duel_mark: int  # its wealth before a duel is settled
     profit: float  # its rewards for credits, tokens and the GPU in this episode
 
 
@@ -294,7 +297,7 @@ REQUEST_SIM = dtype_of(SimRequest)
 class Outcome:
     network: int
     origin: int
-    executor: int
+    executor: int  # the provider that was paid for it, or else answered it, or else held it last
     arrival_s: float
     prompt_tokens: int
     output_tokens: int
@@ -303,7 +306,7 @@ class Outcome:
     ttft_s: float
     slo_s: float
     status: int  # 0 unfinished, 1 finished, 2 failed
-    delegated: int
+    delegated: int  # 1: a peer answered, even if the origin had crashed by then
     tier: int
     ttft_slo_s: float  # 0 = no such objective
     tpot_slo_s: float
@@ -411,7 +414,10 @@ def column(count: int, compiled: bool = COMPILED) -> Any:
 
 def _sparse_records(dtype: np.dtype[Any], count: int) -> np.ndarray:
     """Make zeroed records that take memory only once they are written; NumPy would ask for huge pages."""
-    return np.frombuffer(mmap.mmap(-1, count * dtype.itemsize, access=mmap.ACCESS_COPY), dtype)
+    size = count * dtype.itemsize
+    if hasattr(mmap, "MAP_NORESERVE"):  # without it, Linux refuses a table that is larger than its memory
+        return np.frombuffer(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_NORESERVE), dtype)
+    return np.frombuffer(mmap.mmap(-1, size, access=mmap.ACCESS_COPY), dtype)
 
 
 def allocate(
@@ -446,7 +452,7 @@ def allocate(
         "log": max(networks * log, 1),
         "answers": max(everyone * length_classes, 1),
     }
-    sparse = ("request", "event") if compiled else ()
+    sparse = ("request", "event", "session", "log") if compiled else ()
     tables = {
         name: _sparse_records(STATE[name], size) if name in sparse else allocate_records(STATE[name], size, compiled)
         for name, size in sizes.items()

@@ -340,20 +340,25 @@ def length_classes(scenario: Scenario) -> int:
     return len(TIER_NAMES) + len(scenario.workloads) * (1 + PROMPT_CLASSES) if scenario.size_estimator else 0
 
 
-def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
-    """Estimate the resident memory of one network; reading its record makes two copies."""
-    sizes, providers = table_sizes(scenario, terms, profiles), scenario.population
-    rows = {
-        "net": 1,
-        "fleet": 1,
-        "row": providers**2,
-        "request": sizes["requests"],
-        "event": sizes["events"],
-        "duel": sizes["duels"],
-    }
-    rows |= {"reputation": providers**2, "session": sizes["sessions"], "answers": providers * length_classes(scenario)}
-    rows["log"] = 3 * round(mean_requests(scenario, profiles)) if record else 0
+def _bytes(scenario: Scenario, sizes: dict[str, int], log: float) -> float:
+    providers = scenario.population
+    rows: dict[str, float] = {"net": 1, "fleet": 1, "row": providers**2, "reputation": providers**2, "log": log}
+    rows |= {name: sizes[f"{name}s"] for name in ("request", "event", "duel", "session")}
+    rows["answers"] = providers * length_classes(scenario)
     return sum(rows.get(name, providers) * dtype.itemsize for name, dtype in STATE.items())
+
+
+def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
+    """Estimate the resident memory of one network, with one copy of its record."""
+    sizes, requests = table_sizes(scenario, terms, profiles), math.ceil(mean_requests(scenario, profiles))
+    if not terms.duel_rate:  # a slot takes memory only once a request has used it
+        sizes |= {name: min(sizes[name], requests) for name in ("requests", "events", "sessions")}
+    return _bytes(scenario, sizes, 2 * requests if record else 0)
+
+
+def reserved_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
+    """Return the address space of one network, whose tables have room for the busiest episode."""
+    return _bytes(scenario, table_sizes(scenario, terms, profiles), most_requests(scenario, profiles) if record else 0)
 
 
 def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int:

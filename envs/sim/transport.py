@@ -1,9 +1,9 @@
 """Delivers messages between providers, collects finished requests from engines, and settles payments."""
 
 from wwwserve.envs.demand.sessions import remember_host
-from wwwserve.envs.sim import buyers, front_door, limits, standby
+from wwwserve.envs.sim import books, buyers, front_door, limits, standby
 from wwwserve.envs.sim.membership import mark_lost
-from wwwserve.envs.sim.requests import complete_request, fail_request, record_sale
+from wwwserve.envs.sim.requests import complete_request, fail_request, record_holder, record_sale, record_seller
 from wwwserve.envs.sim.state import SimRequest, SimTables
 from wwwserve.market import duel as duels
 from wwwserve.market import engine_model, ledger, pacing, payment, protocol, provider, quotes
@@ -149,6 +149,7 @@ def _deliver_offer(w: SimTables, n: int, r: int, g: int, now: float) -> None:
         if ledger.hold(w.account[origin], cost, w.terms[0].escrow):
             request.held_micro = cost
             request.executor = g
+            record_holder(w, request, g)
             request.set_back = 0
             remember_host(w, request, g)
             protocol.take_work(w, g, r)
@@ -184,6 +185,7 @@ def _pay(world: SimTables, request: SimRequest, executor: int) -> None:
     paid = ledger.capture(world.account, request.origin, executor, owed, terms.escrow)
     world.node[request.origin].spend_micro += paid
     world.node[executor].income_micro += paid
+    books.book(world, request.origin, executor, paid)
     if request.kind == USER:
         record_sale(world, request, executor, paid)
         make_or_buy.record_sale(world.node[executor], terms, paid)
@@ -196,15 +198,16 @@ def _deliver_result(w: SimTables, g: int, r: int, executor: int, now: float) -> 
     request = w.request[r]
     terms = w.terms[0]
     n = w.node[g].network
-    if request.kind == USER and request.log_row != NONE:
-        w.log[request.log_row].seller = executor - w.node[g].first
     is_paid = now <= request.deadline_s or request.kind == JUDGE
+    if request.kind == USER and (is_paid or request.answered == 0):  # the other executor of a duel may have answered
+        record_seller(w, request, executor)
     if request.kind == USER and request.standby_micro > 0:
         standby.settle(w, request, executor, is_paid)
     if is_paid:
         _pay(w, request, executor)
     else:
-        ledger.refund_late(w.account, g, executor, request.held_micro, terms.late_fee_per_mille, terms.escrow)
+        fee = ledger.refund_late(w.account, g, executor, request.held_micro, terms.late_fee_per_mille, terms.escrow)
+        books.book(w, executor, g, fee)
     w.node[g].delegated_out -= 1
     in_duel = protocol.is_open(w, request.duel, request.generation)
     first_token_s = now - request.finish_s + request.first_token_s
@@ -219,6 +222,8 @@ def _deliver_result(w: SimTables, g: int, r: int, executor: int, now: float) -> 
         if request.kind == DUPLICATE:
             user = w.duel[request.duel].request if in_duel and w.node[g].online == 1 else NONE
         if user != NONE:
+            if request.kind == DUPLICATE and w.request[user].answered == 0:
+                record_seller(w, w.request[user], executor)
             complete_request(w, user, executor, now, first_token_s, request.careless != WRONG)
             limits.record_end(w, g, w.request[user].missed == 1, now)
         if in_duel:
@@ -257,7 +262,9 @@ def _settle_duel(w, k):
     duel = w.duel[k]
     if duel.judges == 0:
         return
+    books.before_duel(w, duel)
     result = duels.settle_duel(duel, w.account, terms.slash_per_mille, terms.min_stake_micro, terms.minority_slash_per_mille)
+    books.after_duel(w, duel)
     if result != duels.NONE:
         winner = duel.executor_a if result == duels.FOR_A else duel.executor_b
         loser = duel.executor_b if result == duels.FOR_A else duel.executor_a

@@ -200,7 +200,7 @@ def test_what_is_told_of_a_provider_is_what_a_loop_over_its_own_counts(rows: lis
         own = [row for row in due if row["origin"] == provider]
         assert found["slo_attainment"][provider] == pytest.approx(mean([attained(row) for row in own]), nan_ok=True)
         assert found["latency_s_mean"][provider] == pytest.approx(mean([waited(row) for row in own]), nan_ok=True)
-        given_by_it = sum(row["status"] == FINISHED and row["executor"] == provider for row in rows)
+        given_by_it = sum((row["status"] == FINISHED or row["delegated"]) and row["executor"] == provider for row in rows)
         assert found["executed"][provider] == given_by_it, "an answer is work done, whether its request is judged or not"
 
 

@@ -24,6 +24,7 @@ from tests.envs.small_market import (
     play,
     who,
 )
+from wwwserve.agents.evaluation.metrics import measure_providers
 from wwwserve.market.duel import PENDING
 from wwwserve.market.membership import DEAD
 from wwwserve.market.queues import DUPLICATE, FREE, JUDGE, LOST, OFFERED
@@ -134,6 +135,20 @@ def test_a_peer_that_crashed_is_not_paid_for_what_it_lost() -> None:
     paid = int((batch.outcomes()["executor"] == 1).sum())
     accounts = batch.accounts()
     assert accounts["wealth"][0].tolist() == [102.0 - paid, 102.0 + paid]
+
+
+def test_a_peer_is_the_executor_of_what_it_sold_to_a_buyer_that_has_crashed() -> None:
+    batch = play(market(who(2.0, leave_s=10.0), who()), GIVE, TAKE, duel_rate=0.0)
+    rows = batch.outcomes()
+    lost = rows[(rows["price"] > 0.0) & (rows["status"] == 2)]
+    assert len(lost) and (lost["executor"] == 1).all() and lost["delegated"].all()
+    assert measure_providers(rows, 2, horizon_s=1e6)["executed"][1] == batch.trade()["sales"][0, 1]
+
+
+def test_a_request_without_an_answer_names_the_peer_that_held_it() -> None:
+    rows = play(market(who(2.0, leave_s=10.1), who(leave_s=10.0)), GIVE, TAKE, duel_rate=0.0).outcomes()
+    held = rows[(rows["status"] == 2) & (rows["executor"] == 1)]
+    assert len(held) and (held["seller"] == -1).all()
 
 
 def test_offers_to_a_silent_peer_time_out() -> None:

@@ -112,7 +112,8 @@ def test_the_record_of_an_episode_agrees_with_the_counts_and_rewards(name: str) 
     rows, totals = batch.outcomes(), batch.totals()
     for n in range(networks):
         check_record(batch, rows[rows["network"] == n], {key: int(values[n]) for key, values in totals.items()}, parts[n])
-    wealth = batch.accounts()["wealth"]
+    wealth, books = batch.accounts()["wealth"], batch.books()
+    assert books["earnings"] - books["spending"] == pytest.approx(parts[..., 2], abs=1e-6)
     assert (endowments(batch) + parts[..., 2] == pytest.approx(wealth)) and (
         batch.counters()["executed_tokens"] == parts[..., 3]
     ).all()
@@ -127,6 +128,8 @@ def check_record(batch: BatchedMarket, rows: np.ndarray, totals: dict[str, int],
     assert (done["ttft_s"] > 0).all() and (done["ttft_s"] <= done["latency_s"] + 1e-9).all()
     assert np.isinf(rows["latency_s"][rows["status"] != 1]).all()
     assert ((done["executor"] != done["origin"]) == (done["delegated"] == 1)).all()
+    sold = rows[(rows["seller"] >= 0) | (rows["price"] > 0.0)]
+    assert (sold["executor"] == sold["seller"]).all() and sold["delegated"].all()
     met = met_objectives(done)
     assert np.bincount(done["origin"][met], minlength=batch.providers).tolist() == parts[:, 0].tolist()
     horizon_s = batch.scenario.horizon_s
