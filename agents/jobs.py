@@ -31,6 +31,7 @@ from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.signals import exit_status, interrupt_on_sigterm
 from wwwserve.conf import ConfigError
+from wwwserve.type_hints import quote_hints_within
 
 _TICKS = 100
 """Steps of the progress bar for each unit of a job's weight."""
@@ -108,6 +109,8 @@ def _run_here(jobs: Sequence[Job]) -> Iterator[list[Job]]:
 
 def _run_in_processes(jobs: Sequence[Job], workers: int | None) -> Iterator[list[Job]]:
     """Yield the jobs that have just finished, at least once a second."""
+    for job in jobs:
+        quote_hints_within(job.work)
     with worker_pool(min(workers or min(available_cpus(), 8), len(jobs))) as pool:
         running = {pool.submit(job.work, job.path): job for job in jobs}
         while running:

@@ -21,6 +21,7 @@ from wwwserve.agents.policies.registry import PolicyError
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
+from wwwserve.type_hints import quote_hints
 
 RECURRENT_RULE = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
 SERVABLE = 'train in an environment with mask="info", and without wrappers that change observations'
@@ -172,7 +173,10 @@ def copy_actor(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     if isinstance(policy, SB3Policy):
         policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)
     has_rnn = any(isinstance(layer, torch.nn.RNNBase | torch.nn.RNNCellBase) for layer in policy.modules())
-    if has_rnn and len(inspect.signature(policy.forward).parameters) > 1 and not hasattr(policy, "memory_size"):
+    for layer in policy.modules():
+        quote_hints(getattr(layer.forward, "__func__", layer.forward))
+    takes_state = has_rnn and len(inspect.signature(policy.forward).parameters) > 1
+    if takes_state and not hasattr(policy, "memory_size"):
         raise PolicyError(f"{name}: its forward takes a state. {RECURRENT_RULE}; set memory_size = 0 if it keeps none")
     try:
         actor = copy_network(policy).cpu().float()

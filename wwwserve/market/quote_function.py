@@ -1,8 +1,6 @@
-"""Quote functions as policies carry them, and calls of users' quote, payment and choice functions, plain or compiled."""
+"""Quote functions as policies carry them, and plain calls of users' quote, payment and choice functions."""
 
-import functools
 import math
-import re
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -79,7 +77,8 @@ class QuoteFunction:
         return [*self.weights, *[0.0] * (len(ALL_WEIGHT_NAMES) - len(self.weights))]
 
 
-def _place(function: UserFunction, argument: type, line: int | str | None = None) -> str:
+def place_of(function: UserFunction, argument: type, line: int | str | None = None) -> str:
+    """Name a user's function at the start of an error."""
     return f"{function.__code__.co_filename}:{line or function.__code__.co_firstlineno}: {_NOUNS[argument][0]} {function.__name__}"
 
 
@@ -93,35 +92,8 @@ def checked_call(function: UserFunction, features: QuoteFeatures | Sale | Offer)
         cost = float(function(features))
     except Exception as error:
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.name == function.__name__]
-        raise QuoteError(f"{_place(function, argument, *lines[-1:])} fails with {type(error).__name__}: {error}") from error
+        raise QuoteError(f"{place_of(function, argument, *lines[-1:])} fails with {type(error).__name__}: {error}") from error
     if not math.isfinite(cost) or (cost < 0.0 and argument is not Offer):
         result = _NOUNS[argument][1] + ("" if argument is Offer else " >= 0")
-        raise QuoteError(f"{_place(function, argument)} must return a finite {result}, got {cost} for {features}")
+        raise QuoteError(f"{place_of(function, argument)} must return a finite {result}, got {cost} for {features}")
     return cost
-
-
-@functools.cache
-def compile_function(function: UserFunction, argument: Any = QuoteFeatures) -> Any:
-    """Compile a user's function as a C callback for `call_function`; it returns NaN where the function raises.
-
-    errors   QuoteError if numba cannot compile it
-    """
-    import numba
-    from numba.np.unsafe.ndarray import to_fixed_tuple
-
-    inner, count = numba.njit(function), len(argument._fields)
-
-    def callback(values: Any) -> float:
-        try:
-            return float(inner(argument(*to_fixed_tuple(numba.carray(values, count), count))))  # type: ignore[call-arg]
-        except Exception:  # noqa: BLE001 - an exception cannot leave a C callback
-            return math.nan
-
-    try:
-        inner.compile((numba.typeof(argument(*[0.0] * count)),))
-        return numba.cfunc("float64(CPointer(float64))")(callback)
-    except (numba.NumbaError, numba.core.errors.UnsupportedBytecodeError, TypeError) as error:
-        text = re.sub(r"\x1b\[\d+m|Failed in nopython.*\n", "", str(error))
-        place = _place(function, argument, *re.findall(r'File ".*", line (\d+)', text)[:1])
-        way_out = f"take one {argument.__name__}, and use only its fields, numbers and `math`"
-        raise QuoteError(f"{place} cannot be compiled: {text.strip().splitlines()[0]}; {way_out}") from None
