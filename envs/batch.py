@@ -214,11 +214,13 @@ class BatchedMarket:
         terms, networks, compiled = self.terms, self.networks, self._is_compiled
         if callable(scenario.reward.function):  # the tables would copy it, which a user's object need not allow
             scenario = replace(scenario, reward=replace(scenario.reward, function=None))
-        memory.require("networks", networks, tables.network_bytes(scenario, terms, profiles, record))
+        reserved_bytes = tables.reserved_bytes(scenario, terms, profiles, record)
+        memory.require("networks", networks, tables.network_bytes(scenario, terms, profiles, record), reserved_bytes=reserved_bytes)
         log = tables.most_requests(scenario, profiles) if record else 0
         static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
         sizes = tables.table_sizes(scenario, terms, profiles) | {"length_classes": tables.length_classes(scenario)}
-        self.records: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
+        with memory.refusing("networks", networks):
+            self.records: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
         put(self.records.setting[0], "autoreset", int(self.autoreset))
         self._write_limits(self._limits)
         # Slots are first used in order, so the last usable one holds a prompt only if its table has been full.
@@ -690,8 +692,9 @@ class BatchedMarket:
         shaped = {name: getattr(self, name) for name in ("truncated", "latencies", "latency_penalties", "dollars")}
         return flat | shaped | {"unshaped": self._unshaped_rewards, "is_held": self.is_held}
 
-    def _copy_tables(self) -> State:
-        state = {name: self.as_array(getattr(self.records, name), dtype) for name, dtype in _SAVED_TABLES.items()}
+    def _copy_tables(self, *, with_log: bool = True) -> State:
+        saved = {name: getattr(self.records, name) for name in _SAVED_TABLES} | ({} if with_log else {"log": self.records.log[:1]})
+        state = {name: self.as_array(table, _SAVED_TABLES[name]) for name, table in saved.items()}
         state["wake"] = np.array(self.records.wake, np.float64)
         return state | {name: array.copy() for name, array in self._arrays().items()}
 
@@ -731,6 +734,12 @@ class BatchedMarket:
         self._compile_if_due()
         attributes = {"view_arrays": self.view_arrays, "is_restored": self.is_restored.copy()}
         return _revive, (self._made_of, self._copy_tables(), self._quotes, self._limits, self.supervisor), attributes
+
+    def copy_without_record(self) -> "BatchedMarket":
+        """Copy the running episodes. A record has room for the busiest episode, so a copy of it would take far more memory."""
+        self._compile_if_due()
+        state = saved_state.without_record(self._copy_tables(with_log=False))
+        return _revive(self._made_of | {"record": False}, state, self._quotes, self._limits, self.supervisor)
 
     def close(self) -> None:
         """Stop the threads."""

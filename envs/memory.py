@@ -1,12 +1,16 @@
 """Refuses work that needs more memory than the process may use."""
 
+import errno
+import math
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from wwwserve.conf import ConfigError
+
+_SMALLER_EPISODES = "use fewer providers (env.providers) or shorter episodes (env.horizon_s), or raise the limit"
 
 
 def cgroup_folders(controller: str, root: Path) -> Iterator[Path]:
@@ -34,13 +38,44 @@ def limit_bytes(root: Path = Path("/")) -> int:
     return min(limit for limit in limits if limit > 0)
 
 
-def require(key: str, count: int, each_bytes: float, fixed_bytes: float = 0.0) -> None:
-    """Raise ConfigError, naming the setting `key`, when `count` items do not fit."""
-    needed, limit = fixed_bytes + count * each_bytes, limit_bytes()
-    if needed > limit:
-        fitting = int((limit - fixed_bytes) // each_bytes)
-        fewer = f"lower it to {fitting} or less, or " if fitting > 1 else ""
-        raise ConfigError(
-            f"{key}={count} needs about {needed / 1e9:,.1f} GB of memory, and this process may use {limit / 1e9:,.1f} GB; "
-            f"{fewer}use fewer providers or shorter episodes"
-        )
+def free_bytes() -> tuple[float, float]:
+    """Return the memory and the address space that the limits leave beside what this process has taken."""
+    try:
+        import resource
+
+        mapped, resident, of_files = map(int, Path("/proc/self/statm").read_text(encoding="utf-8").split()[:3])
+    except ImportError, OSError:  # not Linux
+        return limit_bytes(), math.inf
+    page, address_limit = resource.getpagesize(), resource.getrlimit(resource.RLIMIT_AS)[0]
+    addresses = max(address_limit - page * mapped, 0) if address_limit > 0 else math.inf
+    return min(max(limit_bytes() - page * (resident - of_files), 0), addresses), addresses
+
+
+def require(key: str, count: int, each_bytes: float, fixed_bytes: float = 0.0, *, reserved_bytes: float = 0.0) -> None:
+    """Raise ConfigError, naming the setting `key`, when `count` items do not fit.
+
+    reserved_bytes   address space of an item, which `ulimit -v` counts even where it is never written
+    """
+    memory, addresses = free_bytes()
+    for each, free, what in (each_bytes, memory, "memory"), (reserved_bytes, addresses, "address space (ulimit -v)"):
+        needed = fixed_bytes + count * each
+        if each and needed > free:
+            fitting = int((free - fixed_bytes) // each)
+            fewer = f"lower it to {fitting} or less, or " if fitting > 1 else ""
+            raise ConfigError(
+                f"{key}={count} needs about {needed / 1e9:,.2f} GB of {what}, and this process has {free / 1e9:,.2f} GB left; "
+                f"{fewer}{_SMALLER_EPISODES}"
+            )
+
+
+@contextmanager
+def refusing(key: str, count: int) -> Iterator[None]:
+    """Turn an allocation that fails in spite of the estimates into a ConfigError that names the setting `key`."""
+    try:
+        yield
+    except (MemoryError, OSError) as error:
+        if isinstance(error, OSError) and error.errno != errno.ENOMEM:
+            raise
+        fewer = "lower it, or " if count > 1 else ""
+        limit = f"the {limit_bytes() / 1e9:,.2f} GB that this process may use"
+        raise ConfigError(f"{key}={count} needs more memory than {limit}; {fewer}{_SMALLER_EPISODES}") from error

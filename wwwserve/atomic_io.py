@@ -5,7 +5,7 @@ import json
 import os
 import re
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -32,7 +32,7 @@ def naming_full_disk(path: Path) -> Iterator[None]:
         raise DiskFullError(error.errno, error.strerror, error.filename or str(path)) from error
 
 
-def replace_file(path: Path, content: bytes, *, mode: int = 0o666, like: os.stat_result | None = None) -> None:
+def replace_file(path: Path, content: bytes | Iterable[bytes], *, mode: int = 0o666, like: os.stat_result | None = None) -> None:
     """Write a temporary file beside `path`, sync it, and rename it to `path`.
 
     mode   before the umask
@@ -45,7 +45,7 @@ def replace_file(path: Path, content: bytes, *, mode: int = 0o666, like: os.stat
                 os.fchmod(file.fileno(), stat.S_IMODE(like.st_mode))
                 with suppress(PermissionError):
                     os.fchown(file.fileno(), like.st_uid, like.st_gid)
-            file.write(content)
+            file.writelines([content] if isinstance(content, bytes) else content)
             file.flush()
             os.fsync(file.fileno())
         os.replace(temporary, path)
@@ -54,7 +54,7 @@ def replace_file(path: Path, content: bytes, *, mode: int = 0o666, like: os.stat
             temporary.unlink()
 
 
-def write_whole(path: Path, content: bytes) -> None:
+def write_whole(path: Path, content: bytes | Iterable[bytes]) -> None:
     """Make the folder if there is none, and replace the file. A node must not do that: its data folder may be an absent mount."""
     path.parent.mkdir(parents=True, exist_ok=True)
     replace_file(path, content)

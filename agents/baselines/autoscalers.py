@@ -40,6 +40,9 @@ class Autoscaler:
     def attach(self, market: "BatchedMarket") -> None:
         self._market = market
 
+    def detach(self) -> None:
+        vars(self).pop("_market", None)
+
     def reset(self, decision_interval_s: float) -> None:
         self._interval_s, self._now_s = decision_interval_s, 0.0
         self._history: dict[tuple[str, int], deque[Array]] = {}

@@ -103,7 +103,7 @@ class UniformPolicy(Sampling):
 
     observation_version = 3
     lacks_market = False  # it has a quote function, and has not been installed
-    _skipped_networks = 0
+    _skipped_networks = 0.0
 
     def __init__(self, seed: int) -> None:
         """Take the seed of the draws; equal seeds and inputs give equal actions."""
@@ -119,10 +119,10 @@ class UniformPolicy(Sampling):
         warn_without_market(self)
         allowed = allowed_levels(mask, len(observation), head_count(observation))
         self.state += 1
-        skipped = self._skipped_networks * len(allowed)
+        skipped = round(self._skipped_networks * len(allowed))
         draws = np.random.default_rng((self._seed, self.state)).random((skipped + len(allowed), *allowed.shape[1:]))
         return best_levels(draws[skipped:], allowed)
 
-    def seek(self, networks: int, decisions: int) -> None:
+    def seek(self, networks: float, decisions: int) -> None:
         """See LoadedPolicy.seek."""
         self._skipped_networks, self.state = networks, decisions

@@ -4,7 +4,6 @@ Its welfare is that of a real episode, and so a lower bound of the optimum. No p
 and crash in advance.
 """
 
-import copy
 from dataclasses import dataclass
 from itertools import product
 from typing import TYPE_CHECKING, NamedTuple
@@ -63,7 +62,8 @@ def search(market: "BatchedMarket") -> Replay:
     An engine's gain in each step is the welfare with it always on, minus that with it always off. The periods that this gain
     suggests are replayed, and kept if they raise the episode's welfare.
     """
-    twin, start = copy.copy(market), market.save()
+    twin = market.copy_without_record()
+    start = twin.save()
     lead = round(LEAD_S / market.scenario.decision_interval_s)
 
     def replay_with(provider: int, runs: Array | bool) -> Replay:

@@ -58,7 +58,7 @@ class Draws(NamedTuple):
     seed: int | None
     decisions: int
     stride: int
-    skipped_networks: int
+    skipped_networks: float  # as a multiple of the networks that it plays
 
 
 class Drawing(Protocol):
@@ -111,7 +111,7 @@ class OnnxPolicy(Sampling):
 
     lacks_market = False  # it has a quote function, which no market has been given
     flat: FlatActions | None = None  # None: its heads are independent
-    _skipped_networks = 0
+    _skipped_networks = 0.0
     _latest: tuple[np.ndarray, np.ndarray, Sequence[int] | None] | None = None  # logits, observation and seed
 
     def __init__(self, folder: str | Path, *, sample_seed: int | None = 0) -> None:
@@ -174,7 +174,7 @@ class OnnxPolicy(Sampling):
         if self.memory:
             self.memory.reset(decision_interval_s)
 
-    def seek(self, networks: int, decisions: int) -> None:
+    def seek(self, networks: float, decisions: int) -> None:
         """See LoadedPolicy.seek."""
         self._skipped_networks, self._draws = networks, decisions
 
@@ -239,9 +239,8 @@ class OnnxPolicy(Sampling):
     def _choose(self, logits: np.ndarray, observation: np.ndarray, seed: Sequence[int] | None, mask: np.ndarray) -> Actions:
         if self.observation_version == FLEET_VERSION:
             return decide_switches(self.flat.commit_logits(logits, mask) if self.flat else logits, observation, mask, self._ceiling)
-        if self.flat:
-            return self.flat.choose(logits, mask, seed, self._skipped_networks * len(observation))
-        return choose_levels(logits, mask, seed, self._skipped_networks * len(observation))
+        skipped_rows = round(self._skipped_networks * len(observation))
+        return self.flat.choose(logits, mask, seed, skipped_rows) if self.flat else choose_levels(logits, mask, seed, skipped_rows)
 
     def unmasked_levels(self) -> Actions | None:
         """Return what the latest `act` would have chosen with the same draws and no mask; None before the first."""

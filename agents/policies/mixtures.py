@@ -1,6 +1,6 @@
 """Assigns policies to a market's providers: one for all, one for each, or a default with overrides."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -153,6 +153,12 @@ class LoadedPolicy:
                     raise PolicyError(f"{self.name}: an autoscaler needs market.elastic = 1, got 0; use market=elastic")
                 party.attach(market)
 
+    def detach(self) -> None:
+        """Let autoscalers forget their market, so that its memory is freed."""
+        for party in self._parties():
+            if isinstance(party, Autoscaler):
+                party.detach()
+
     def _check_front_door(self, market: "BatchedMarket") -> None:
         if self.observation_version == FLEET_VERSION and market.observations.shape[-1] != SIZE_BY_VERSION[FLEET_VERSION]:
             raise PolicyError(
@@ -165,6 +171,20 @@ class LoadedPolicy:
         for party in self._parties():
             if isinstance(party, OnnxPolicy | UniformPolicy):
                 party.seek(networks, decisions)
+
+    def bookmark(self) -> Callable[[float], None]:
+        """Return what takes the draws back to this decision, behind so many times as many networks as the next batch has."""
+        marks = [
+            (party, party.next_draws.decisions if isinstance(party, OnnxPolicy) else party.state)
+            for party in self._parties()
+            if isinstance(party, OnnxPolicy | UniformPolicy)
+        ]
+
+        def go_back(networks: float) -> None:
+            for party, decisions in marks:
+                party.seek(networks, decisions)
+
+        return go_back
 
     def with_draws_of(self, seed: int, *, separate: bool = False) -> "LoadedPolicy":
         """Return a copy whose draws differ for each `seed`. A policy that was loaded with 0 or `seed` draws as if with `seed`.
