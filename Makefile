@@ -63,8 +63,8 @@ train: $(VENV)/.live ## train, evaluate against every baseline, export to runs/:
 evaluate: $(VENV)/.run ## run policies on the same seeds: wwwserve evaluate env=ENV ARGS
 	$(RUN) -m wwwserve evaluate $(if $(filter command line,$(origin ENV)),env=$(ENV)) $(ARGS)
 
-suite: $(VENV)/.run ## run every experiment of the suites: wwwserve evaluate --suite full ARGS
-	$(RUN) -m wwwserve evaluate --suite full $(ARGS)
+suite: $(VENV)/.run ## run the paper's experiments and ours: wwwserve benchmark benchmark=paper ARGS, then learning and extended
+	for name in paper learning extended; do $(RUN) -m wwwserve benchmark benchmark=$$name output=benchmarks/results $(ARGS) || exit; done
 
 results: $(VENV)/.run ## write the tables and pictures of the results from benchmarks/results
 	$(RUN) -m benchmarks.results

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from matplotlib.figure import Figure
 
-from benchmarks import published
+from benchmarks import mechanisms, published
 from benchmarks.algorithms import report as algorithms
 from benchmarks.algorithms.design import TASKS
 from benchmarks.collusion import report as collusion
@@ -17,7 +17,6 @@ from benchmarks.markets import report as markets
 from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
-from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.metrics import TIME_BINS
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED, STYLES, draw_figure
 
@@ -114,7 +113,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "quote": (lambda figure: quote.draw(published.kept("simulator/quote"), figure), quote.SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
     "kubernetes": (lambda figure: kubernetes.draw(published.kept("live/kubernetes"), figure), kubernetes.SIZE),
-    "trust": (lambda figure: REPORTS["trust"].figure(published.benchmark("trust"), figure), REPORTS["trust"].size),
+    "trust": (lambda figure: mechanisms.effort_over_duels(published.benchmark("trust"), figure), mechanisms.DUELS_SIZE),
 }
 
 

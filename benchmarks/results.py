@@ -70,7 +70,7 @@ MISBEHAVIOUR = (
         ("one-piece", "ppo_wwwserve", "the provider"),
     ),
 )
-"""Rows of `misbehaviour`. Each description is followed by an experiment of the suite `extended`, its entrant and its group."""
+"""Rows of `misbehaviour`. Each description is followed by a task of the benchmark `extended`, its entrant and its group."""
 
 
 def scheduling() -> str:
@@ -235,7 +235,7 @@ def fill(page: str) -> str:
     def write(match: re.Match[str]) -> str:
         kind, name = match["kind"], match["name"]
         if (kind in WRITERS) != (name is None):
-            raise ValueError(f"<!-- {kind} -->: {'takes no' if name else 'needs'} SUITE/EXPERIMENT")
+            raise ValueError(f"<!-- {kind} -->: {'takes no' if name else 'needs'} FOLDER/RESULT")
         if kind == "benchmark":
             text = REPORTS[settings_of(name).benchmark.report].table(benchmark(name))
         else:

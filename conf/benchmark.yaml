@@ -1,4 +1,4 @@
-# wwwserve benchmark KEY=VALUE ...
+# wwwserve benchmark KEY=VALUE ... ; benchmarks/README.md says how a stored benchmark continues
 defaults:
   - benchmark: learners
   - _self_

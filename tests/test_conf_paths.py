@@ -83,10 +83,10 @@ def test_each_file_of_a_chain_of_defaults_has_its_own_folder(tmp_path):
     assert values["providers"] == [{"profiles": [str(profile), "l4_qwen3_8b"]}]
 
 
-def test_overrides_in_a_suite_start_at_its_file(tmp_path):
+def test_overrides_in_a_benchmark_start_at_its_file(tmp_path):
     scenario = write(tmp_path / "etc/mine.yaml")
-    suite = write(tmp_path / "etc/suite.yaml", "experiments: {a: {set: [env=mine.yaml, market=paper, env.horizon_s=1.5]}}")
-    assert load("suite", str(suite))[0]["experiments"]["a"]["set"] == [f"env={scenario}", "market=paper", "env.horizon_s=1.5"]
+    file = write(tmp_path / "etc/bench.yaml", "tasks: {a: {set: [env=mine.yaml, market=paper, env.horizon_s=1.5]}}")
+    assert load("benchmark", str(file))[0]["tasks"]["a"]["set"] == [f"env={scenario}", "market=paper", "env.horizon_s=1.5"]
 
 
 def test_a_namesake_in_the_working_directory_does_not_replace_a_scenarios_file(tmp_path):

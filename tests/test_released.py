@@ -916,11 +916,14 @@ def test_a_finished_search_names_its_best_trial_and_trains_nothing(release):
 
 @data_of("0.17.0")
 def test_a_benchmark_keeps_the_entries_that_name_their_policys_digest(release):
-    files = [*Path("runs/benchmark").rglob("*.json"), Path("runs/benchmark/scores/table.md")]
+    files = list(Path("runs/benchmark").rglob("*.json"))
+    shown = Path("runs/benchmark/scores/table.md").read_text("utf-8")
     before = {file: file.read_bytes() for file in files}
     args = "benchmark", "benchmark=scores.yaml", "policies=[./ppo_waves]"
     table = subprocess.check_output([sys.executable, "-m", "wwwserve", *args], text=True)
     assert re.search(r"-68 ±270 .* \+107 ±210", table)
+    mark, _, rest = Path("runs/benchmark/scores/table.md").read_text("utf-8").partition("\n\n")
+    assert mark.startswith("Old entries") and rest == shown
     assert {file: file.read_bytes() for file in files} == before
 
 

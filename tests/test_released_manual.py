@@ -27,8 +27,8 @@ pytestmark = pytest.mark.e2e
 MANUAL = json.loads((RELEASED / RELEASES[LAST_RELEASE] / "manual.json").read_text("utf-8"))
 NAMES = MANUAL["api"]
 NEEDS_TORCHRL = {"wwwserve.MarketTorchEnv", "wwwserve.MarketTask"}
-ANNOUNCED_BREAKS: set[str] = set()
-"""What CHANGELOG.md gives an upgrade step for: environment ids, and changed parameters as FUNCTION(PARAMETER)."""
+ANNOUNCED_BREAKS: set[str] = {"wwwserve evaluate --suite"}
+"""What CHANGELOG.md gives an upgrade step for: environment ids, commands, and changed parameters as FUNCTION(PARAMETER)."""
 LIVE_BRIDGE = sys.executable, "-m", "live_bridge"
 
 
@@ -94,7 +94,7 @@ def test_training_accepts_the_settings():
         assert isinstance(wwwserve.configure(wwwserve.RunConfig, overrides), wwwserve.RunConfig)
 
 
-@pytest.mark.parametrize("command", MANUAL["commands"])
+@pytest.mark.parametrize("command", [command for command in MANUAL["commands"] if command not in ANNOUNCED_BREAKS])
 def test_a_command_lists_its_flags_and_settings(command, capsys, monkeypatch):
     program, *args = *command.split(), "--help"
     monkeypatch.setattr(sys, "argv", [program, *args])

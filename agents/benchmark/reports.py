@@ -10,19 +10,21 @@ from typing import Any, NamedTuple
 import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
-from matplotlib.ticker import EngFormatter, MaxNLocator, PercentFormatter
+from matplotlib.ticker import EngFormatter
 
 from wwwserve.agents.benchmark.entries import ALONE, PROVIDER_RULES
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE, quote_note
-from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, margin_of_error, mean, on_scale
+from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, margin_of_error, mean
 from wwwserve.games import OPEN, TUNED_OPEN_RULES
 
 Results = Mapping[str, TaskResult]
 COLOURS = (RED, BLUE, GREEN, ORANGE, PURPLE)
 RULE = SCALE[0]
-_PLAIN = {"attainment": ".3f", "gpu_cost": ".2f", "welfare": ",.0f"}
+PLAIN = {"attainment": ".3f", "gpu_cost": ".2f", "welfare": ",.0f"}
+_METRICS = {"slo_attainment": ".3f", "latency_s_mean": ".1f", "latency_s_p95": ".1f", "welfare": ",.0f"}
+_GROUP_METRICS = {"reward": ",.0f", "slo_attainment": ".3f", "executed_tokens": ",.0f", "duel_win_rate": ".2f"}
 UNKNOWN = Estimate(math.nan, math.nan, math.nan)
 
 
@@ -85,7 +87,7 @@ def curves(results: Results, figure: Figure) -> None:
     results = {task: result for task, result in results.items() if _has_scale(result)} or results
     for axes, (task, result) in zip(figure.subplots(1, len(results), squeeze=False)[0], results.items(), strict=True):
         for colour, name in zip(cycle(COLOURS), reversed(result.learners)):
-            _band(axes, result.entries[name][0]["agent_steps"], result.curve(name), color=colour, label=name)
+            band(axes, result.entries[name][0]["agent_steps"], result.curve(name), color=colour, label=name)
         axes.axhline(0, color=INK, linewidth=1)
         axes.axhline(1, color=INK, linewidth=1, linestyle="--")
         axes.set(title=task, xlabel="agent-steps")
@@ -94,7 +96,7 @@ def curves(results: Results, figure: Figure) -> None:
     figure.axes[0].legend(loc="lower right", frameon=False, fontsize=9)
 
 
-def _band(axes: Axes, x: Sequence[float], estimates: Sequence[Estimate | None], *, color: str, **style: Any) -> None:
+def band(axes: Axes, x: Sequence[float], estimates: Sequence[Estimate | None], *, color: str, **style: Any) -> None:
     point, low, high = np.array([estimate or UNKNOWN for estimate in estimates]).T
     axes.plot(x, point, color=color, marker="o", markersize=4, **style)
     axes.fill_between(x, low, high, color=color, alpha=0.15, linewidth=0)
@@ -125,60 +127,6 @@ def welfare_over_minutes(results: Results, figure: Figure) -> None:
     axes.legend(loc="lower right", frameon=False, fontsize=9)
 
 
-class Mechanism(NamedTuple):
-    """What learners do under some terms of duels. Welfare and cost are shares of the honest rule's welfare in the first task."""
-
-    effort: Estimate  # mean, least and most of the trainings
-    welfare: Estimate | None
-    cost: Estimate | None  # what the honest rule loses by these terms
-    trade: float  # requests hosted for others, over those of the honest rule under the same terms
-
-
-def mechanisms(results: Results) -> dict[str, Mechanism]:
-    honest = next(iter(results.values())).column(RULE)[0]
-    nothing, found = np.zeros_like(honest), {}
-    for task, result in results.items():
-        for name in result.learners[:1]:
-            effort = result.effort(name)
-            found[task] = Mechanism(
-                Estimate(effort.mean(), effort.min(), effort.max()),
-                on_scale(result.column(name), nothing, honest),
-                on_scale(honest - result.column(RULE)[0], nothing, honest),
-                result.column(name, "hosted").mean() / max(result.column(RULE, "hosted")[0], 1.0),
-            )
-    return found
-
-
-def duels(results: Results) -> str:
-    rows = [
-        [results[task].task.question, cell(one.effort, ".2f"), f"{one.trade:.2f}", cell(one.welfare, ".2f"), cell(one.cost, ".3f")]
-        for task, one in mechanisms(results).items()
-    ]
-    return markdown(["terms", "effort", "trade", "welfare", "cost"], rows)
-
-
-def effort_over_duels(results: Results, figure: Figure) -> None:
-    """Effort, welfare and cost over the share of duelled requests, a line for each bond; all begin at the first task."""
-    found = mechanisms(results)
-    terms = {task: results[task].task.simulation.market for task in found if results[task].task.train is None}
-    grid = [task for task in terms if terms[task].duel_rate > 0 and terms[task].slash_per_mille == 0]
-    titles = (
-        "others' requests answered with full effort",
-        "welfare (honest providers without duels: 100%)",
-        "cost of duels to honest providers",
-    )
-    for axes, figure_of, title in zip(figure.subplots(1, 3), ("effort", "welfare", "cost"), titles, strict=True):
-        for colour, bond in zip(cycle(COLOURS), sorted({terms[task].min_stake for task in grid})):
-            line = [next(iter(found)), *(task for task in grid if terms[task].min_stake == bond)]
-            points = [getattr(found[task], figure_of) for task in line]
-            _band(axes, [terms[task].duel_rate for task in line], points, color=colour, label=f"bond of {bond:g} prices")
-        axes.set(title=title, xlabel="share of delegated requests that are duelled", ylim=(0, None))
-        for axis in (axes.xaxis, axes.yaxis):
-            axis.set_major_locator(MaxNLocator(6, steps=[1, 2, 5]))
-            axis.set_major_formatter(PercentFormatter(1, decimals=0))
-    figure.axes[0].legend(loc="lower right", frameon=False)
-
-
 def _gain(result: TaskResult, name: str, reference: str) -> Estimate:
     gains = result.column(name) - result.column(reference)
     return crossed(gains, mean) if len(gains) > 1 else estimate(gains[0], mean)
@@ -200,7 +148,7 @@ def plain_leaderboard(results: Results) -> str:
             gains = result.column(name) - result.column(rule)
             label = f"`{name}`" + (f", {len(gains)} runs" if name in result.learners else "")
             above = sum(estimate(run, mean).low > 0.0 for run in gains)
-            means = [f"{result.column(name, key).mean():{form}}" for key, form in _PLAIN.items()]
+            means = [f"{result.column(name, key).mean():{form}}" for key, form in PLAIN.items()]
             gain = _gain(result, name, rule)
             rows.append([label, *means, *(["-", "-"] if name == rule else [cell(gain, "+,.0f"), f"{above} of {len(gains)}"])])
         heads = [task, "attainment", "GPU cost", "reward" if result.task.others else "welfare", f"minus `{rule}`", "runs above it"]
@@ -238,35 +186,33 @@ def cost_and_attainment(results: Results, figure: Figure) -> None:
     axes.set(xlabel="GPU cost, share of always on", ylabel="SLO attainment")
 
 
-def prices(results: Results) -> str:
-    """What the learners of each task reach, a row for each task."""
+def metrics(results: Results) -> str:
+    """For each task, the estimates of everybody, and those of its groups of providers."""
+    tables = []
+    for task, result in results.items():
+        order = dict.fromkeys([*result.task.own_policies, *result.task.entrants, *result.entries])
+        runs = [entry for name in order for entry in result.entries.get(name, ())]
+        measured = {f"`{run['name']}`" + (f", seed {run['seed']}" if "seed" in run else ""): run["measured"] for run in runs}
+        rows = [[label, *(cell(one["summary"][key], form) for key, form in _METRICS.items())] for label, one in measured.items()]
+        tables += [f"{result.task.question} ({result.task.episodes} episodes)", markdown([task, *_METRICS], rows)]
+        rows = [
+            [label, name, *(cell(group[key], form) for key, form in _GROUP_METRICS.items())]
+            for label, one in measured.items()
+            for name, group in one["groups"].items()
+        ]
+        if rows:
+            tables.append(markdown([task, "group", *_GROUP_METRICS], rows))
+    return "\n\n".join(tables)
+
+
+def mean_welfare(results: Results) -> str:
+    """For entries that lack what their report compares them with."""
     rows = [
-        [task, *(f"{result.column(name, key).mean():{form}}" for key, form in _PLAIN.items()), _each_run(result, name)]
+        [f"`{name}`", task, str(len(entries[0]["welfare"])), f"{result.column(name).mean():,.0f}"]
         for task, result in results.items()
-        for name in result.learners
+        for name, entries in result.entries.items()
     ]
-    return markdown(["training", "attainment", "GPU cost", "welfare", "welfare of each run"], rows)
-
-
-def _each_run(result: TaskResult, name: str) -> str:
-    return "; ".join(f"{welfare:,.0f}" for welfare in result.column(name).mean(axis=1))
-
-
-def welfare_over_price(results: Results, figure: Figure) -> None:
-    """The welfare of selfish learners over the price, beside that of a shared reward and of the best rule."""
-    axes, selfish = figure.subplots(), []
-    for result in (result for result in results.values() if result.learners):
-        welfare = result.column(result.learners[0]).mean(axis=1)
-        if any("team_share" in override for override in result.task.train or ()):
-            axes.axhspan(welfare.min(), welfare.max(), color=BLUE, alpha=0.25, label="shared reward, range of runs")
-        else:
-            selfish.append((result.task.simulation.market.price_default, welfare.mean()))
-            axes.scatter([selfish[-1][0]] * len(welfare), welfare, color=RED, s=14)
-    if selfish:
-        axes.plot(*zip(*sorted(selfish), strict=True), color=RED, label="selfish rewards, each run")
-    axes.axhline(next(iter(results.values())).column(BEST_RULE).mean(), color=GREEN, linestyle="--", label=BEST_RULE)
-    axes.set(xlabel="price of a request (credits)", ylabel="welfare")
-    axes.legend(frameon=False, fontsize=9)
+    return markdown(["entry", "task", "episodes", "mean welfare"], rows)
 
 
 def _best_rule(result: TaskResult) -> str:
@@ -324,16 +270,15 @@ def gains_over_alone(results: Results, figure: Figure) -> None:
 
 class Report(NamedTuple):
     table: Callable[[Results], str]
-    figure: Callable[[Results, Figure], None]
+    figure: Callable[[Results, Figure], None] | None
     size: tuple[float, float]  # of the figure, inches
 
 
 REPORTS = {
     "elastic": Report(plain_leaderboard, cost_and_attainment, (6.5, 4.2)),
     "populations": Report(populations, gains_over_alone, (8, 3.8)),
-    "prices": Report(prices, welfare_over_price, (6.5, 3.8)),
     "learners": Report(leaderboard, curves, (15, 3.6)),
+    "metrics": Report(metrics, None, (0, 0)),
     "rival": Report(against_rival, cost_and_attainment, (6.5, 4.2)),
     "speed": Report(trainings, welfare_over_minutes, (6.5, 3.8)),
-    "trust": Report(duels, effort_over_duels, (12, 3.2)),
 }

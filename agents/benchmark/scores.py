@@ -2,20 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
-from wwwserve.agents.benchmark.entries import Task, read_entry
+from wwwserve.agents.benchmark.stored import Entry, difference, read_entries
+from wwwserve.agents.benchmark.task import Task
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.evaluation.statistics import Array, Estimate
 from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.conf import ConfigError
-
-Entry = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -58,26 +56,34 @@ class TaskResult:
         return 1.0 - self.column(name, "careless") / np.maximum(self.column(name, "hosted"), 1.0)
 
 
-def full_name(name: str, settings: str, stored: Iterable[Entry]) -> str:
+def full_name(facts: Entry, stored: Iterable[Entry]) -> str:
     """Return the longest name under which a policy is stored: beside a namesake, `mine` becomes `monday/mine`."""
-    same = [entry["name"] for entry in stored if entry["settings"] == settings and entry["name"].endswith(f"/{name}")]
-    return str(max(same, key=len, default=name))
+    key = "inputs" if "inputs" in facts else "settings"  # the digest that covers its files
+    same = [entry["name"] for entry in stored if entry[key] == facts[key] and entry["name"].endswith(f"/{facts['name']}")]
+    return str(max(same, key=len, default=facts["name"]))
 
 
-def read(folder: Path, tasks: Mapping[str, Task], listed: Collection[str] = ()) -> dict[str, TaskResult]:
-    """Read each policy under one name. Populations and the `listed` policies keep theirs."""
+def read(folder: Path, tasks: Mapping[str, Task], listed: Collection[str] = (), *, old: bool = False) -> dict[str, TaskResult]:
+    """Read each policy under one name, and each seed once. Populations and the `listed` policies keep their names.
+
+    old       read the old entries in place of the others
+    returns   only tasks that have entries
+    """
     results = {}
     for name, task in tasks.items():
-        entries = defaultdict(list)
-        stored = [read_entry(path) for path in sorted((folder / name).glob("*.json"))]
+        entries: dict[str, list[Entry]] = defaultdict(list)
+        stored = list(read_entries(folder / name, old=old).values())
         for entry in stored:
-            is_renamed = full_name(entry["name"], entry["settings"], stored) != entry["name"]
-            if is_renamed and entry["name"] not in {*listed, *task.population}:
+            is_renamed = full_name(entry, stored) != entry["name"]
+            if is_renamed and entry["name"] not in {*listed, *task.population, *task.own_policies}:
                 continue
-            entries[entry["name"]].append(entry)
-            if entry["settings"] != entries[entry["name"]][0]["settings"]:
+            runs = entries[entry["name"]]
+            if runs and (entry["settings"] != runs[0]["settings"] if old else difference(entry, runs[0])):
                 raise ConfigError(f"{folder / name}: the entries of {entry['name']} were made with different settings; delete them")
-        if len({entry["others"] for runs in entries.values() for entry in runs if "others" in entry}) > 1:
+            if all(run.get("seed") != entry.get("seed") for run in runs):
+                runs.append(entry)
+        if len({entry["others"] for entry in stored if "others" in entry}) > 1:
             raise ConfigError(f"{folder / name}: the entries are of different populations; delete it, or set output=FOLDER")
-        results[name] = TaskResult(task, dict(entries))
+        if stored:
+            results[name] = TaskResult(replace(task, episodes=len(stored[0]["welfare"])) if old else task, dict(entries))
     return results

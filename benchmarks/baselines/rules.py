@@ -9,8 +9,8 @@ from typing import Any
 
 from benchmarks.elastic.tune import SEED
 from wwwserve.agents.baselines.autoscalers import PricingAutoscaler, PricingRule, TunedAutoscaler, TunedPricingRule
+from wwwserve.agents.baselines.tuned import SPECIALIST_SETTINGS, specialist_with
 from wwwserve.agents.evaluation import scoring
-from wwwserve.agents.exploit.responses import SPECIALIST_SETTINGS, specialist_with
 from wwwserve.agents.exploit.search import CANDIDATES, Settings, evolve
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.envs.config_files import Simulation, scenario, terms

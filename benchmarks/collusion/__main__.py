@@ -13,7 +13,7 @@ import numpy as np
 from benchmarks.collusion import q_learning, report
 from benchmarks.collusion.measures import CUT_STEP, RESPONSE_STEPS, Game, as_sellers
 from benchmarks.study import cached, provenance
-from wwwserve.agents.benchmark.entries import policy_of, simulation_inputs, train_stages
+from wwwserve.agents.benchmark.entries import policy_of, train_stages
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.jobs import resumable
 from wwwserve.agents.training.config.run_config import RunConfig
@@ -49,7 +49,7 @@ def train_and_measure(game: Game, run: RunConfig) -> dict[str, Any]:
 
 def tabular_runs(game: Game, names: Sequence[str], runs: int, stem: Path) -> dict[str, Any]:
     """Train and measure the Q-learners of these variants, and random play."""
-    inputs = [simulation_inputs(game.simulation), game.episodes, CODE]
+    inputs = [game.simulation.env, game.simulation.market, game.episodes, CODE]
 
     def train(settings: q_learning.QSettings) -> dict[str, Any]:
         payoffs = cached(stem / "payoffs", inputs, partial(q_learning.measure_payoffs, game))
@@ -77,7 +77,7 @@ def study(sellers: int, given: argparse.Namespace) -> dict[str, Any]:
     if runs[0].env.steps < CUT_STEP + RESPONSE_STEPS.stop:
         raise ConfigError(f"env.horizon_s: must cover {CUT_STEP + RESPONSE_STEPS.stop} steps, got {runs[0].env.steps}; raise it")
     game = Game(runs[0], given.episodes)
-    inputs = [simulation_inputs(runs[0]), given.episodes, CODE]
+    inputs = [runs[0].env, runs[0].market, given.episodes, CODE]
     stem = given.output / f"{sellers}-sellers"
 
     def trained(name: str, run: RunConfig) -> Any:

@@ -1,1 +1,1 @@
-"""Comparisons with WWW.Serve that `wwwserve evaluate --suite paper` does not cover."""
+"""Comparisons with WWW.Serve that `wwwserve benchmark benchmark=paper` does not cover."""

@@ -28,7 +28,7 @@ def reproduce_latencies(file: ResultFile, episodes: int) -> None:
 
 
 def tune_rules(file: ResultFile, tuning_episodes: int, episodes: int) -> None:
-    """The settings for the paper's experiments belong in conf/suite/paper.yaml, which evaluates them."""
+    """The settings for the paper's experiments belong in conf/benchmark/paper.yaml, which evaluates them."""
     inputs = ["benchmarks.tuned_paper:tune", tuning_episodes]
     default = simulation_of(scenario("waves"), {TARGET: None})
     simulations = {name: latencies.simulation_of(name) for name in (*SETTINGS, "join", "leave")} | {"default": default}

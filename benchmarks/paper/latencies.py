@@ -6,12 +6,13 @@ import numpy as np
 from scipy.optimize import brentq
 
 from benchmarks.elastic.tune import SEED as FIT_SEED
+from benchmarks.published import settings_of
+from wwwserve.agents.benchmark.task import Task, with_market
 from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.evaluation.statistics import ratio_of_means
-from wwwserve.agents.evaluation.suite import Experiment, experiments_of, with_market
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf.compose import configure
 
@@ -24,8 +25,8 @@ _WORKLOAD = "env.workloads.reasoning"
 _UNTIL_TIMEOUT = f"{_WORKLOAD}.slo_s={TIMEOUT_S}", f"env.horizon_s={750 + TIMEOUT_S}"
 
 
-def experiment(name: str) -> Experiment:
-    return experiments_of("paper")[name][1]
+def experiment(name: str) -> Task:
+    return settings_of("paper").benchmark.tasks[name]
 
 
 def simulation_of(name: str, *overrides: str) -> Settings:

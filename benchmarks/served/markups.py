@@ -19,6 +19,7 @@ from wwwserve import scenario
 from wwwserve.agents.evaluation.scoring import Seat
 from wwwserve.agents.git_info import source
 from wwwserve.atomic_io import write_results
+from wwwserve.conf.compose import as_overrides
 from wwwserve.limits import DEFAULT_NODE
 from wwwserve.market.action import PRICE_LEVELS
 
@@ -80,7 +81,7 @@ def among_expensive_peers(*, is_quick: bool) -> dict[str, list[float]]:
 def on_schedulers(nodes: int, seed: int, horizon_s: int) -> dict[str, float]:
     """Return the first owner's reward in one episode by its markup, and its rent."""
     policy = str(NODE.policy)
-    episode, row = config_of([policy], nodes, horizon_s, seed).simulate([]), {}
+    episode, row = config_of([policy], nodes, horizon_s, seed, *as_overrides(UNCAPPED)).simulate([]), {}
     for name, first in {"reference": policy, **{str(PRICE_LEVELS[level]): at_level(level) for level in SCHEDULER_LEVELS}}.items():
         result = VirtualMarket(episode, policy, first=first).play()
         row[name] = round(float(rewards(result, episode, shaped=False)[0]), 2)

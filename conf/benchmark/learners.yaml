@@ -21,7 +21,7 @@ tasks:
     episodes: 48
   paper-2:
     question: How do four unlike providers share a load that changes?
-    set: [env=paper-2, market=wwwserve, &lengths env.workloads.reasoning.lengths=reasoning]  # as released, so that entries stay valid
+    set: [env=paper-2, market=wwwserve, &lengths env.workloads.reasoning.lengths=reasoning]  # the lengths for which best_constant was found
     best_constant: "constant:3-3-4"
     train: [env=paper-2, market=wwwserve, *lengths, agents.networks=128]  # as many providers as in the other tasks
     episodes: 192

@@ -1,6 +1,7 @@
 # Selfish PPO at several prices of a request, and with a shared reward
+# python -m benchmarks.mechanisms prices also draws the welfare over the price
 name: prices
-report: prices
+report: elastic
 seeds: 3
 learners:
   ppo:

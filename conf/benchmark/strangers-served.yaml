@@ -1,4 +1,4 @@
-# As strangers.yaml, but all providers have the limits of a default node
+# As strangers.yaml, but all providers have the limits of a default node, and their markups have no cap
 name: strangers-served
 report: populations
 seeds: 5
@@ -11,6 +11,7 @@ tasks:  # the constants are those of strangers.yaml, but the common one is the b
     set: &served
       - env=waves
       - market=open
+      - market.standby=0  # with its cap, the cartel and the retaliators could ask no markup above 2
       - env.limits.target_attainment=0.99
       - env.limits.reserve=learned
       - env.limits.make_or_buy=true

@@ -1,6 +1,7 @@
 # Selfish providers learn in env=trust under duels of growing strength: do they stay honest, and at what cost?
+# python -m benchmarks.mechanisms trust also reports their effort
 name: trust
-report: trust
+report: learners
 seeds: 3
 learners:
   ppo: [agents=ppo, agents.steps=1_000_000]

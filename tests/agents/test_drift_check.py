@@ -8,8 +8,8 @@ import pytest
 import wwwserve
 from wwwserve import cli
 from wwwserve.agents.baselines.rules import within_mask
-from wwwserve.agents.benchmark.entries import Task, enter_policy
-from wwwserve.agents.evaluation import suite
+from wwwserve.agents.benchmark.entries import enter_policy
+from wwwserve.agents.benchmark.task import Entrant, Task
 from wwwserve.agents.evaluation.drift_check import warning_once
 from wwwserve.agents.jobs import Job
 
@@ -42,11 +42,12 @@ def test_a_command_warns_once(command, load, warnings, capsys):
     assert counts(capsys) == (warnings, 1)
 
 
-def test_the_jobs_of_benchmarks_and_suites_warn_once_together(tmp_path, capsys):
+def test_the_jobs_of_a_benchmark_warn_once_together(tmp_path, capsys):
     task = Task("?", market(2.0), 2, others=OF_OTHER_MARKET)
-    experiment = suite.Experiment("?", market(3.0), 2, entrants={"renamed": suite.Entrant(POLICY)})
+    measured = Task("?", market(3.0), 2, entrants={"renamed": Entrant(POLICY)}, groups={})
+    entrant = Job("entrant", tmp_path / "entrant.json", lambda path: enter_policy("renamed", measured, {}, path))
     entry = Job("entry", tmp_path / "entry.json", lambda path: enter_policy(POLICY, task, {}, path))
-    with warning_once([entry, *suite.plan("mine", "load", experiment, tmp_path).values()]) as jobs:
+    with warning_once([entry, entrant]) as jobs:
         for job in jobs:
             job.work(job.path)
         assert counts(capsys) == (0, 0)

@@ -9,8 +9,8 @@ import pytest
 
 from benchmarks.study import ResultFile, cached
 from wwwserve.agents import jobs
-from wwwserve.agents.benchmark.entries import Task, fingerprints
-from wwwserve.agents.evaluation import suite
+from wwwserve.agents.benchmark.stored import game_facts
+from wwwserve.agents.benchmark.task import Task
 from wwwserve.agents.fingerprint import fingerprint
 from wwwserve.reserve_model import SHIPPED
 
@@ -37,8 +37,7 @@ def test_no_cache_reuses_a_result_after_a_named_file_changes(edited):
         return (
             file.current,
             cached(Path("cell"), [task.simulation], lambda: {"call": next(calls)}),
-            suite.plan("s", "e", suite.Experiment("?", task.set, 2, ["always_on"]), Path())["always_on"].path,
-            fingerprints(task, None, is_trained=False)["fingerprint"],
+            game_facts(task),
         )
 
     before = results()

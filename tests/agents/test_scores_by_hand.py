@@ -6,9 +6,9 @@ from typing import Any
 import numpy as np
 import pytest
 
+from wwwserve.agents.benchmark.measured import measured
 from wwwserve.agents.evaluation.metrics import METRICS, RELATIVE, TIME_BINS
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult, rounded, to_json
-from wwwserve.agents.evaluation.suite import BRIEF, summarise
 
 SEEDS = 4
 ATTAINMENT = {"paper": [0.5, 0.6, 0.7, 0.8], "central": [0.9, 0.9, 0.9, 0.9], "ours": [0.6, 0.8, 0.8, 0.9]}
@@ -107,7 +107,7 @@ def test_numbers_are_kept_to_six_digits_and_nothing_stays_nothing() -> None:
 
 
 def test_a_group_is_told_of_by_the_mean_of_its_members_and_all_its_duels() -> None:
-    found = summarise(evaluation(), {"first": [0], "second": [1], "both": [0, 1]}, ())["entrants"]["ours"]
+    found = measured(evaluation(), "ours", {"first": [0], "second": [1], "both": [0, 1]})
     first, both = found["groups"]["first"], found["groups"]["both"]
     assert first["stake"][0] == pytest.approx((2.0 + 4.0) / 2), "0, 2, 4, 6 on the four seeds"
     assert both["stake"][0] == pytest.approx((2.5 + 4.5) / 2)
@@ -124,16 +124,8 @@ def test_a_group_that_fought_no_duel_on_some_seeds_has_no_rate_of_wins(fought: i
     scores = evaluation()
     for one in scores.played.values():
         one.providers["duels_won"][fought:] = one.providers["duels_lost"][fought:] = 0
-    group = summarise(scores, {"first": [0]}, ())["entrants"]["ours"]["groups"]["first"]
+    group = measured(scores, "ours", {"first": [0]})["groups"]["first"]
     assert group["duel_win_rate"] is None and group["duels"][0] == fought / 4
-
-
-def test_an_entrant_in_brief_is_compared_with_each_that_is_told_of_in_full() -> None:
-    found = summarise(evaluation(), {}, {"ours"})["entrants"]
-    assert set(found["ours"]) == {"summary", "difference"}
-    assert set(found["ours"]["summary"]) == set(BRIEF)
-    assert list(found["ours"]["difference"]) == ["paper", "central"]
-    assert found["ours"]["difference"]["central"]["slo_attainment"][0] == pytest.approx(-0.1)
 
 
 def test_a_score_is_the_share_of_the_way_from_the_best_rule_to_the_scheduler_that_knows_everything() -> None:

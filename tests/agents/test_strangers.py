@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 
 from wwwserve.agents.baselines import hindsight
-from wwwserve.agents.benchmark import entries, reports
+from wwwserve.agents.benchmark import entries, reports, stored
 from wwwserve.agents.benchmark.scores import TaskResult
+from wwwserve.agents.benchmark.task import Task
 from wwwserve.agents.evaluation.episodes import make_batch
 from wwwserve.agents.evaluation.results import merge
 from wwwserve.agents.evaluation.scoring import lineup_of, score
 from wwwserve.agents.policies.policy import load
-from wwwserve.conf import ConfigError
 from wwwserve.market.action import PRICE_LEVELS, mask_width
 from wwwserve.market.observation import PRICE_AT, SIZE_BY_VERSION
 
@@ -44,33 +44,30 @@ def test_a_population_takes_the_seats_after_the_first_in_turn():
     assert act(mixed, 8)[:, 0].tolist() == [1, 0, 3, 0] * 2
 
 
-def test_an_entry_of_another_population_is_not_reused(tmp_path):
-    first, second = (entries.population_facts(entries.Task("?", ["env=tiny"], 2, others=name)) for name in ("cartel", "retaliator"))
-    entry = {"name": "mine", "settings": "same", "welfare": [1.0]}
-    entries.write_results(tmp_path / "mine.json", entry | first)
-    entries.check_entry(tmp_path / "mine.json", entry | first)
-    with pytest.raises(ConfigError, match="other settings"):
-        entries.check_entry(tmp_path / "mine.json", entry | second)
+def test_an_entry_of_another_population_is_not_reused():
+    first, second = (stored.game_facts(Task("?", ["env=tiny"], 2, others=name)) for name in ("cartel", "retaliator"))
+    assert stored.difference(first, first) is None
+    assert stored.difference(first, second) == 'other settings: others is ["cartel"], not ["retaliator"]'
 
 
 def test_an_entrant_is_compared_with_the_best_rule_of_its_population():
     rewards = dict.fromkeys(entries.PROVIDER_RULES, 10) | {"local_only": 5, "always_on": 30, "mine": 20}
     played = {name: [{"welfare": [reward - 4, reward + 4]}] for name, reward in rewards.items()}
-    table = reports.populations({"cartel": TaskResult(entries.Task("?", [], 2, others="cartel"), played)})
+    table = reports.populations({"cartel": TaskResult(Task("?", [], 2, others="cartel"), played)})
     assert "5 | 30 `always_on` | 20 (-10 [-10, -10])" in table
 
 
 def test_a_leaderboard_compares_with_the_best_tuned_rule():
     rewards = {"tuned_autoscaler": 10, "pricing_autoscaler": 30, "mine": 20}
     played = {name: [{"welfare": [reward - 4, reward + 4], "attainment": [1], "gpu_cost": [1]}] for name, reward in rewards.items()}
-    table = reports.plain_leaderboard({"default": TaskResult(entries.Task("?", [], 2), played)})
+    table = reports.plain_leaderboard({"default": TaskResult(Task("?", [], 2), played)})
     assert "minus `pricing_autoscaler`" in table and "-10 [-10, -10]" in table
 
 
 def test_a_constant_that_beats_the_rules_is_the_baseline():
     rewards = dict.fromkeys(entries.PROVIDER_RULES, 10) | {"local_only": 5, "constant:4-1-4-4": 30, "mine": 20}
     played = {name: [{"welfare": [reward - 4, reward + 4]}] for name, reward in rewards.items()}
-    task = entries.Task("?", [], 2, others="cartel", best_constant="constant:4-1-4-4")
+    task = Task("?", [], 2, others="cartel", best_constant="constant:4-1-4-4")
     assert "30 `4-1-4-4` | 20 (-10 [-10, -10])" in reports.populations({"cartel": TaskResult(task, played)})
 
 
@@ -84,7 +81,7 @@ def test_best_periods_match_an_exhaustive_search():
 @pytest.mark.long
 def test_hindsight_earns_what_its_search_found_and_is_the_top_of_the_scale():
     small = ["env.providers.0.count=3", "env.min_providers=3", "env.decision_interval_s=120"]
-    simulation = entries.Task("?", ["env=waves", "market=open", "env.wave.level=[0.1,0.1]", *small], 2).simulation
+    simulation = Task("?", ["env=waves", "market=open", "env.wave.level=[0.1,0.1]", *small], 2).simulation
     searched = hindsight.search(make_batch(simulation, load("hindsight"), 0, range(2), record=False)).welfare.sum(axis=1)
     evaluation = merge([score(simulation, load(name), 2, 0, record=True).evaluation for name in ("hindsight", "tuned_autoscaler")])
     assert evaluation.played["hindsight"].metrics["welfare"] == pytest.approx(searched)

@@ -9,9 +9,9 @@ import yaml
 
 import wwwserve
 from wwwserve import ConfigError, RunConfig, configure, scenario, terms
+from wwwserve.agents.benchmark.task import with_market
 from wwwserve.agents.evaluation import crossplay, episodes
 from wwwserve.agents.evaluation.record_episode import read_record_settings
-from wwwserve.agents.evaluation.suite import with_market
 from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
 from wwwserve.agents.training.tune import Search
 from wwwserve.conf import with_value
@@ -22,7 +22,7 @@ COMMANDS = {
     "evaluate": lambda args: episodes.configure_for_policies(episodes.Settings, args, "evaluate"),
     "crossplay": lambda args: episodes.configure_for_policies(crossplay.Settings, args, "crossplay"),
     "record": read_record_settings,
-    "suite": lambda args: configure(episodes.Settings, with_market(args), "evaluate"),
+    "benchmark": lambda args: configure(episodes.Settings, with_market(args), "evaluate"),
 }
 FLAT = replace(terms("open"), payment="flat")
 
@@ -55,7 +55,7 @@ def seller(tmp_path: Path) -> Path:
         ("evaluate policies=[ppo_provider,ppo_provider_v4]", "open", "waves"),
         ("evaluate policies=[ppo_general,ppo_waves] market=elastic", "elastic", "waves"),
         ("record policies=[ppo_general] env=tiny", "quotes", "tiny"),
-        ("suite", "quotes", "wwwserve"),
+        ("benchmark", "quotes", "wwwserve"),
     ],
 )
 def test_game_of_a_command(line: str, market: str, env: str) -> None:

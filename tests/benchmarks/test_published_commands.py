@@ -51,6 +51,7 @@ SMALLEST = {
     r"fleets": "--seeds 1",
     r"live.sizing": "--engines 2 --start-s 60 --episodes 30",
     r"markets( |$)": "--episodes 2 --trials 0",
+    r"mechanisms": "tasks=[no-duels,bond-20-share-1] seeds=1 steps=2000 episodes=2",
     r"plan ": "--days 0.1",
     r"reserve.live": "env.horizon_s=600",
     r"routing": "--seconds 2 --repetitions 1",

@@ -4,7 +4,6 @@ import re
 import shutil
 import subprocess
 from dataclasses import replace
-from functools import cache
 from pathlib import Path
 
 import numpy as np
@@ -12,13 +11,12 @@ import pytest
 from PIL import Image
 
 from benchmarks import figures, results
+from benchmarks.mechanisms import mechanisms
 from benchmarks.published import KEPT, SETTINGS, benchmark, kept, settings_of
 from benchmarks.results import PAGES, ROOT, fill
 from benchmarks.served import default_report
 from wwwserve.agents.benchmark import entries, run
-from wwwserve.agents.benchmark.reports import mechanisms
-from wwwserve.agents.evaluation import suite
-from wwwserve.agents.evaluation.metrics import FIRST_SEED, SEEDS
+from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.statistics import estimate, margin_of_error, mean, mean_over_runs
 from wwwserve.agents.policies.policy import load
@@ -27,8 +25,8 @@ from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
 BENCHMARKS = ("open", "elastic", "trust", "strangers", "strangers-served", "ceiling")
-SUITES = ("learning", "paper", "extended")
-EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
+EXPERIMENTS = ("learning", "paper", "extended")
+EVERY = sorted(f"{name}/{path.stem}" for name in EXPERIMENTS for path in (KEPT / name).glob("*.json"))
 COMMIT = re.compile(r'\bcommit"?: "?([0-9a-f]{40})')
 RELEASED = "6e62315"
 SQUASHED = {"ad883267", "b812e7d8", "d3c8d4f9", "d47b640f"}
@@ -77,23 +75,18 @@ def test_every_cited_commit_is_in_the_history_or_known_to_be_squashed() -> None:
     assert set(lost) == SQUASHED, f"a rebase replaces commits: run these again from a commit of the main branch: {lost}"
 
 
-@cache
-def experiments() -> dict[str, tuple[str, suite.Experiment]]:
-    """Those of all suites."""
-    return suite.experiments_of("full")
-
-
 @pytest.mark.parametrize("name", EVERY)
-def test_results_are_of_the_protocol_and_of_the_entrants_that_the_suite_names(name: str) -> None:
+def test_results_are_of_the_protocol_and_of_the_entrants_that_the_task_names(name: str) -> None:
     found = kept(name)
-    _, experiment = experiments()[found["experiment"]]
-    assert found["seeds"] == (experiment.seeds or SEEDS) and found["first_seed"] == FIRST_SEED
-    assert list(found["entrants"]) == list(suite.entrants(experiment))
-    assert found["title"] == experiment.title and found["reported"] == experiment.reported
+    folder, task_name = name.split("/")
+    task = settings_of(folder).chosen_tasks[task_name]
+    assert found["seeds"] == task.episodes and found["first_seed"] == FIRST_SEED
+    assert list(found["entrants"]) == [*task.own_policies, *task.entrants]
+    assert found["title"] == task.question and found["reported"] == task.reported
     for part in found["entrants"].values():
         point, low, high = part["summary"]["slo_attainment"]
         assert low <= point <= high
-        assert set(part.get("groups", ())) == set(experiment.groups)
+        assert set(part.get("groups", ())) == set(task.groups)
 
 
 def test_every_measurement_is_shown() -> None:
@@ -112,10 +105,20 @@ def test_an_excerpt_keeps_the_chosen_cells_and_the_caption() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BENCHMARKS)
-def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> None:
-    settings = replace(settings_of(name), output=str(KEPT))
-    missing = {job.path.stem for job in (*run.policy_jobs(settings), *run.training_jobs(settings, 1))}
-    assert missing <= {"recurrent_ppo.seed_3", "recurrent_ppo.seed_4"}  # its row says 3 runs
+def test_a_published_benchmark_is_whole(name: str) -> None:
+    settings = settings_of(name)
+    missing = {job.label for job in (*run.policy_jobs(settings), *run.training_jobs(settings, 1))}
+    assert missing <= {f"default: recurrent_ppo.seed_{seed}" for seed in ("0.2", "1.2", "2.2", "3", "4")}  # its row says 3 runs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", EXPERIMENTS)
+def test_every_entrant_of_a_shipped_experiment_can_be_played(name: str, tmp_path: Path) -> None:
+    settings = replace(settings_of(name), output=str(tmp_path))
+    planned = [job.path.parent.name for job in run.policy_jobs(settings)]
+    for key, task in settings.chosen_tasks.items():
+        assert max(planned.count(key), len(task.groups)) >= 2, f"{key} compares nothing"
+        assert set(task.reported) <= {*task.own_policies, *task.entrants, *task.groups}, key
 
 
 def test_every_run_of_cooperative_ppo_and_its_shipped_policy_beat_the_best_rule() -> None:
@@ -139,10 +142,10 @@ def test_duels_win_back_what_learners_lose_by_cheating() -> None:
 @pytest.mark.parametrize(
     ("page", "text"),
     [
-        ("<!-- scale: paper/setting-9 -->\n<!-- end -->", r"setting-9: has no results; wwwserve evaluate --suite paper"),
+        ("<!-- scale: paper/setting-9 -->\n<!-- end -->", r"setting-9: has no results; wwwserve benchmark benchmark=paper"),
         ("<!-- scale: live/other -->\n<!-- end -->", r"live/other: has no results; run its benchmark"),
-        ("<!-- scale -->\n<!-- end -->", "<!-- scale -->: needs SUITE/EXPERIMENT"),
-        ("<!-- gains: paper/setting-1 -->\n<!-- end -->", "<!-- gains -->: takes no SUITE/EXPERIMENT"),
+        ("<!-- scale -->\n<!-- end -->", "<!-- scale -->: needs FOLDER/RESULT"),
+        ("<!-- gains: paper/setting-1 -->\n<!-- end -->", "<!-- gains -->: takes no FOLDER/RESULT"),
     ],
 )
 def test_a_mark_that_names_nothing_is_refused(page: str, text: str) -> None:

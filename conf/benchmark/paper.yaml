@@ -1,10 +1,11 @@
 # Every experiment of WWW.Serve (arXiv 2603.20661), and what learning adds to it
 # reported  figures of the paper, its appendix and project page; what of a scenario is inferred stands in its file
 # tuned     the result of python -m benchmarks.paper tune
-about: every experiment of WWW.Serve
-experiments:
+name: paper
+report: metrics
+tasks:
   setting-1:
-    title: "Setting 1: four equal nodes, of which two switch between high and low load"
+    question: "Setting 1: four equal nodes, of which two switch between high and low load"
     set: [env=paper-1]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
     entrants:
@@ -13,7 +14,7 @@ experiments:
         set: [market.paper_usage_target=0.2, market.paper_offload=1, market.paper_accept=0.8, market.paper_queue=1]
     reported: {local_only: {latency_s_mean: 200.380}, paper_central: {latency_s_mean: 188.419}, paper: {latency_s_mean: 184.400}}
   setting-2:
-    title: "Setting 2: two models on two sorts of GPU"
+    question: "Setting 2: two models on two sorts of GPU"
     set: [env=paper-2]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
     entrants:
@@ -23,7 +24,7 @@ experiments:
       ppo_paper-2: {policy: ppo_paper-2, set: [market=wwwserve]}
     reported: {local_only: {latency_s_mean: 226.578}, paper_central: {latency_s_mean: 168.221}, paper: {latency_s_mean: 168.485}}
   setting-3:
-    title: "Setting 3: four models on four sorts of GPU, two serving backends"
+    question: "Setting 3: four models on four sorts of GPU, two serving backends"
     set: [env=paper-3]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
     entrants:
@@ -33,7 +34,7 @@ experiments:
       ppo_paper-3: {policy: ppo_paper-3, set: [market=wwwserve]}
     reported: {local_only: {latency_s_mean: 237.925}, paper_central: {latency_s_mean: 206.123}, paper: {latency_s_mean: 198.306}}
   setting-4:
-    title: "Setting 4: eight mixed nodes"
+    question: "Setting 4: eight mixed nodes"
     set: [env=paper-4]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
     entrants:
@@ -42,7 +43,7 @@ experiments:
         set: [market.paper_usage_target=0.3, market.paper_offload=1, market.paper_accept=1, market.paper_queue=0.05]
     # reported: not known
   model-size:
-    title: "Duels by model size: Qwen3 8B, 4B and 0.6B, two providers each"
+    question: "Duels by model size: Qwen3 8B, 4B and 0.6B, two providers each"
     set: [env=duel-quality, market=wwwserve]
     entrants:  # the experiments of the paper ran the released code; its rules are played beside ours
       paper: {policy: paper, set: [market=reference_code, market.duel_rate=0.2]}
@@ -51,7 +52,7 @@ experiments:
     groups: {Qwen3-8B: [1, 2], Qwen3-4B: [3, 4], Qwen3-0.6B: [5, 6]}
     reported: {Qwen3-8B: {duel_win_rate: 0.57}, Qwen3-4B: {duel_win_rate: 0.53}, Qwen3-0.6B: {duel_win_rate: 0.39}}
   quantisation:
-    title: "Duels by quantisation: Qwen3-8B in fp8, int4 by 128 and int4 by 32, two providers each"
+    question: "Duels by quantisation: Qwen3-8B in fp8, int4 by 128 and int4 by 32, two providers each"
     set: [env=quantisation, market=wwwserve]
     entrants:  # the experiments of the paper ran the released code; its rules are played beside ours
       paper: {policy: paper, set: [market=reference_code, market.duel_rate=0.2]}
@@ -60,7 +61,7 @@ experiments:
     groups: {fp8wo: [1, 2], int4wo-128: [3, 4], int4wo-32: [5, 6]}
     reported: {fp8wo: {duel_win_rate: 0.54}, int4wo-128: {duel_win_rate: 0.49}, int4wo-32: {duel_win_rate: 0.47}}
   backends:
-    title: "Work by attention backend: Qwen3-8B with FlashInfer, Triton and SDPA, two providers each"
+    question: "Work by attention backend: Qwen3-8B with FlashInfer, Triton and SDPA, two providers each"
     set: [env=backends, market=wwwserve]
     entrants:  # the experiments of the paper ran the released code; its rules are played beside ours
       paper: {policy: paper, set: [market=reference_code]}
@@ -69,7 +70,7 @@ experiments:
     groups: {FlashInfer: [1, 2], Triton: [3, 4], SDPA: [5, 6]}
     reported: {FlashInfer: {executions: 788}, Triton: {executions: 786}, SDPA: {executions: 426}}
   hardware:
-    title: "Work by hardware: Qwen3-8B on A100, RTX 4090 and RTX 3090, two providers each"
+    question: "Work by hardware: Qwen3-8B on A100, RTX 4090 and RTX 3090, two providers each"
     set: [env=hardware, market=wwwserve]
     entrants:  # the experiments of the paper ran the released code; its rules are played beside ours
       paper: {policy: paper, set: [market=reference_code]}
@@ -78,7 +79,7 @@ experiments:
     groups: {A100: [1, 2], RTX 4090: [3, 4], RTX 3090: [5, 6]}
     reported: {A100: {executions: 1717}, RTX 4090: {executions: 1195}, RTX 3090: {executions: 1088}}
   random-responders:
-    title: "Credit by quality: good, middling and bad models, and providers that answer with random words"
+    question: "Credit by quality: good, middling and bad models, and providers that answer with random words"
     set: [env=random-responders, market=wwwserve]
     entrants:  # the experiments of the paper ran the released code; its rules are played beside ours
       paper: {policy: paper, set: [market=reference_code, market.duel_rate=0.2]}
@@ -87,7 +88,7 @@ experiments:
     groups: {good: [1, 2], middling: [3, 4], bad: [5, 6], random: [7, 8]}
     # reported: a picture of credits; random responders fall first
   join:
-    title: "Newcomers: three providers join one that has too much to do, at 300, 450 and 600 s"
+    question: "Newcomers: three providers join one that has too much to do, at 300, 450 and 600 s"
     set: [env=join]
     policies: [local_only, paper, central, round_robin, least_requests, power_of_two, ppo_general]
     entrants:
@@ -96,7 +97,7 @@ experiments:
         set: [market.paper_usage_target=0.9, market.paper_offload=0.8, market.paper_accept=0.8, market.paper_queue=0.2]
     # reported: a picture of latency over time
   leave:
-    title: "Departures: three of four providers leave, at 300, 450 and 600 s"
+    question: "Departures: three of four providers leave, at 300, 450 and 600 s"
     set: [env=leave]
     policies: [paper, central, round_robin, least_requests, power_of_two, ppo_general]
     entrants:
@@ -105,7 +106,7 @@ experiments:
         set: [market.paper_usage_target=0.2, market.paper_offload=1, market.paper_accept=1, market.paper_queue=0]
     # reported: a picture of latency over time
   stake:
-    title: "Stake: workers that commit, and stake for, 20, 40, 70 and 100 % of their places; all accept everything"
+    question: "Stake: workers that commit, and stake for, 20, 40, 70 and 100 % of their places; all accept everything"
     set: [env=ablation, market=wwwserve]
     entrants:
       four_levels: {policy: "constant:0-4-0", overrides: {"constant:4-0-1": [1], "constant:4-0-2": [2], "constant:4-0-3": [3], "constant:4-0-4": [4]}}
@@ -113,7 +114,7 @@ experiments:
     groups: {20 %: [1], 40 %: [2], 70 %: [3], 100 %: [4]}
     # reported: more stake, more delegated requests running
   acceptance:
-    title: "Acceptance: the chance of the paper's rules to take an offer"
+    question: "Acceptance: the chance of the paper's rules to take an offer"
     set: [env=ablation, market=wwwserve]
     entrants:
       accept 0.25: {policy: paper, set: [market.paper_accept=0.25]}
@@ -123,7 +124,7 @@ experiments:
     groups: {workers: [1, 2, 3, 4]}
     # reported: a higher chance, more delegated requests running
   offload:
-    title: "Offloading: the chance of the paper's rules to offer work above the target utilisation; the asker has an engine too"
+    question: "Offloading: the chance of the paper's rules to offer work above the target utilisation; the asker has an engine too"
     set: [env=ablation, market=wwwserve, env.providers.0.endowment.engine=1]
     entrants:
       offload 0: {policy: paper, set: [market.paper_offload=0]}
@@ -133,7 +134,7 @@ experiments:
     groups: {asker: [0], workers: [1, 2, 3, 4]}
     # reported: from 0.5 on attainment gains no more, and credit is spent
   duel-rate:
-    title: "Duel rate: 5, 10 and 25 % of delegated requests, two judges"
+    question: "Duel rate: 5, 10 and 25 % of delegated requests, two judges"
     set: [env=ablation, market=wwwserve, market.judges=2]
     entrants:
       duels 5 %: {policy: paper, set: [market.duel_rate=0.05]}

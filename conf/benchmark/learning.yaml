@@ -1,26 +1,27 @@
 # Does learning pay? The learned policy beside the strongest simple opponents, on episodes that neither training nor tuning has used
-about: what learning is worth in market=quotes
-experiments:
+name: learning
+report: metrics
+tasks:
   default:
-    title: "The market with quotes: 3 to 16 selfish providers, two service tiers"
+    question: "The market with quotes: 3 to 16 selfish providers, two service tiers"
     set: [env=wwwserve]
-    seeds: 256
+    episodes: 256
     policies: [ppo_general, specialist, "constant:4-2-2", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools, ppo_wwwserve]
     entrants: {ppo_wwwserve without quotes: {policy: ppo_wwwserve, set: [market=wwwserve]}}
   constants:
-    title: "Every constant policy: one level each of accept, forward and commit, for all providers and all of the episode"
+    question: "Every constant policy: one level each of accept, forward and commit, for all providers and all of the episode"
     set: [env=wwwserve]
-    seeds: 8  # of 125 policies; the best of them plays all episodes above
+    episodes: 8  # of 125 policies; the best of them plays all episodes above
     policies: [ppo_general, "constant:*-*-*"]
   decisions:
-    title: "Each decision held fixed at one level, the others left to the learned policy"
+    question: "Each decision held fixed at one level, the others left to the learned policy"
     set: [env=wwwserve]
-    seeds: 64
+    episodes: 64
     policies: [ppo_general, "ppo_general:4-x-x", "ppo_general:x-1-x", "ppo_general:x-2-x", "ppo_general:x-x-3", "ppo_general:x-x-4"]
   deviation:
-    title: "One provider leaves the others' policy"
+    question: "One provider leaves the others' policy"
     set: [env=wwwserve, market=wwwserve]
-    seeds: 128
+    episodes: 128
     entrants:
       specialist among specialists: {policy: specialist}
       learned among specialists: {policy: specialist, overrides: {ppo_wwwserve: [0]}}
@@ -30,32 +31,32 @@ experiments:
       best response among learned: {policy: ppo_wwwserve, overrides: {best_response: [0]}}
     groups: {the one: [0]}
   three-tiers:
-    title: "Three service tiers at once"
+    question: "Three service tiers at once"
     set: [env=three-tiers]
-    seeds: 64
+    episodes: 64
     policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools]
   crowd:
-    title: "64 providers on hardware that no training has met"
+    question: "64 providers on hardware that no training has met"
     set: [env=crowd]
-    seeds: 12
+    episodes: 12
     policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools]
   trace-azure:
-    title: "Recorded chats of a production service"
+    question: "Recorded chats of a production service"
     set: [env=trace-azure]
-    seeds: 64
+    episodes: 64
     policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two]
   trace-servegen:
-    title: "Recorded reasoning requests of eight customers"
+    question: "Recorded reasoning requests of eight customers"
     set: [env=trace-servegen]
-    seeds: 32
+    episodes: 32
     policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two]
   conversations:
-    title: "Chats about long documents"
+    question: "Chats about long documents"
     set: [env=conversations]
-    seeds: 32
+    episodes: 32
     policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, cache_aware, sticky]
   coding-agents:
-    title: "Coding agents"
+    question: "Coding agents"
     set: [env=coding-agents]
-    seeds: 32
+    episodes: 32
     policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, cache_aware, sticky]

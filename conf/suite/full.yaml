@@ -1,3 +1,0 @@
-# All suites
-about: every experiment
-include: [paper, learning, extended]
