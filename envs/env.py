@@ -194,7 +194,8 @@ class MarketView(Rendered):
             if self.selection:
                 vars(self.action_spaces[agent])["selection"] = self.selection  # `export` finds it in a trained model
             with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms)
-        self.recent_steps = RecentSteps(self.batch.masks[0], [*self.observation_spaces.values(), *self.action_spaces.values()])
+        entries = len(self.selection.entry_indices) if self.selection else self.batch.observation_size
+        self.recent_steps = RecentSteps(self.batch.masks[0], entries)
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:

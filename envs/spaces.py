@@ -46,6 +46,7 @@ def with_training_terms[ActionSpace: Space[Any]](
 ) -> ActionSpace:
     """Attach what `export` needs to know. A space passes through wrappers and processes, and is saved with a model."""
     vars(space)["training_terms"] = {
+        "format": 2,  # the spaces of 0.18.0 and older have none
         "decision_interval_s": decision_interval_s,
         "price_levels": tuple(terms.markups),
         "market": asdict(terms),

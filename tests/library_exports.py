@@ -23,9 +23,9 @@ MASKS = (np.random.default_rng(0).random((len(SEEN), 20)) < 0.7).astype(np.int8)
 MASKS[:, ::5] = 1
 
 
-def check_refusal(trained: object, words: str) -> None:
+def check_refusal(trained: object, words: str, trainer: object = None) -> None:
     try:
-        wwwserve.export(trained, "refused")
+        wwwserve.export(trained, "refused", trainer=trainer)
     except PolicyError as error:
         message = str(error)
     else:
@@ -168,13 +168,14 @@ def rllib() -> None:
         return np.asarray(dqn.compute_q_values({"obs": seen})["qf_preds"].masked_fill(~allowed, -np.inf).argmax(1))
 
     check_export(dqn, "dqn", "q_values", selection_in(two), most_valuable, is_played=False)
-    check_refusal(dqn, "without its algorithm")
+    check_refusal(dqn, 'export(algorithm, folder, module="provider")')
     check_refusal(module_of(PPOConfig(), {}, use_lstm=True), "use_lstm=False")
-    check_refusal(dqn.as_multi_rl_module(), "get_module")
+    check_refusal(dqn.as_multi_rl_module(), "module=ID")
     gymnasium.register("provider", lambda **_: wwwserve.ProviderEnv("waves", others="random", market="open"))
     config = PPOConfig().environment("provider").env_runners(env_to_module_connector=lambda *_, **__: MeanStdFilter())
     runner = SingleAgentEnvRunner(config=config)
-    check_refusal(runner.module, "MeanStdFilter")
+    check_refusal(runner.module, "MeanStdFilter", runner)
+    check_refusal(dqn, "that plays this module", runner)
     rllib_wrappers()
 
 
@@ -191,12 +192,12 @@ def rllib_wrappers() -> None:
         return runner
 
     runner = runner_of(gymnasium.Wrapper, 3)
-    wwwserve.export(runner.module, "unchanged")
+    wwwserve.export(runner.module, "unchanged", trainer=runner)
     runner = runner_of(lambda env: TransformObservation(env, np.sqrt, None), 3)
-    check_refusal(runner.module, "transform observations")
+    check_refusal(runner.module, "transform observations", runner)
     for steps, cause in (3, "transform actions"), (4, "holds no step"):  # in an episode, and at its end
         runner = runner_of(lambda env: TransformAction(env, lambda levels: levels // 2, None), steps)
-        check_refusal(runner.module, cause)
+        check_refusal(runner.module, cause, runner)
 
 
 if __name__ == "__main__":

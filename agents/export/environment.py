@@ -11,8 +11,9 @@ from gymnasium import ActionWrapper, ObservationWrapper, RewardWrapper
 from numpy.lib.stride_tricks import sliding_window_view
 from stable_baselines3.common.vec_env import SubprocVecEnv, VecNormalize
 
+from wwwserve.agents.export.action_writes import action_writes
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.envs.recent_steps import NO_LEVEL, RecentSteps, fingerprints, oldest_first
+from wwwserve.envs.recent_steps import NO_LEVEL, RecentSteps, fingerprints
 from wwwserve.envs.selection import Selection
 from wwwserve.envs.spaces import flat_masks, noop_where_masked
 
@@ -22,7 +23,7 @@ VOUCH = (
 ANY_ACTION = -1
 _NO_SUCH_ACTION = -2
 _SEQUENCE_STEPS = 64
-"""Of a trainer's last steps, so many must have followed each other in the market."""
+"""Of a trainer's last steps, so many must have followed each other in the market. Earlier ones must only be in order."""
 _MIN_SAMPLES = 8
 """A clip leaves many observations and actions as they are, so fewer say nothing about a wrapper that is made to change them."""
 _CONVERTERS = ObservationWrapper, ActionWrapper
@@ -46,6 +47,7 @@ class Environment:
     markets: list[RecentSteps] = field(default_factory=list)
     suspects: list[str] = field(default_factory=list)  # names of the layers that may change something
     converters: set[type] = field(default_factory=set)  # those of _CONVERTERS that it has
+    writes: list[str] = field(default_factory=list)  # places at which a suspect writes into an action
 
 
 @dataclass
@@ -66,6 +68,7 @@ def read_environment(env: Any, statistics: VecNormalize | None = None) -> Enviro
             environment.markets.append(layer.recent_steps)
         if layer is not statistics and not is_transparent(layer):
             environment.suspects.append(type(layer).__name__)
+            environment.writes += action_writes(layer)
         environment.converters |= {kind for kind in _CONVERTERS if isinstance(layer, kind)}
         if isinstance(layer, SubprocVecEnv):
             _read_workers(layer, environment)
@@ -137,13 +140,13 @@ def compare(environment: Environment, history: History, selection: Selection, na
     if not markets:
         cause = "no market of that environment can be reached"
         raise not_comparable(name, suspects, cause, "export while it is open, in this process or in a SubprocVecEnv")
-    if history.latest is None or not any(market.shown["count"] for market in markets):
+    if history.latest is None or not any(market.count for market in markets):
         way_out = "export after it has learned there: in SB3 at the end of a rollout, and in RLlib during an episode"
         raise not_comparable(name, suspects, "the trainer holds no step in that environment", way_out)
 
-    kept_steps = min(len(market.levels) for market in markets) // (4 * repeats) or 1  # leaves room for an evaluation since then
+    kept_steps = min(market.capacity for market in markets) // (4 * repeats) or 1  # leaves room for an evaluation since then
     observations = history.latest
-    shown = [oldest_first(market.shown["fingerprints"], market.shown["count"]) for market in markets]
+    shown = [market.read()[0] for market in markets]
     if history.observations is None:
         shown = [steps[-1:] for steps in shown]
     else:
@@ -157,7 +160,9 @@ def compare(environment: Environment, history: History, selection: Selection, na
             cause = f"the trainer holds only {samples} raw samples for its {kind.__name__}"
             raise not_comparable(name, suspects, cause, "train without that wrapper")
     if history.actions is not None:
-        _compare_sequences(environment, history, selection, name, min(kept_steps, _SEQUENCE_STEPS), repeats)
+        _compare_sequences(environment, history, selection, name, kept_steps, repeats)
+    if environment.writes:
+        raise changed(name, suspects, "transform actions", f"a write into the action ({environment.writes[0]})")
 
 
 _DIFFERENCES = (
@@ -187,9 +192,13 @@ def _compare_sequences(
     ]
     for agent in range(actions.shape[1]):
         held = [None if part is None else part[:, agent] for part in (observations, flat_actions, masks)]
+        last = [None if part is None else part[-_SEQUENCE_STEPS:] for part in held]
         best = 0
         for provider in providers[agent:] + providers[:agent]:
-            best = max(best, *(_matching_parts(held, provider, stride) for stride in {1, repeats}))
+            parts = max(_matching_parts(last, provider, stride) for stride in {1, repeats})
+            if parts == len(held) and len(actions) > _SEQUENCE_STEPS:
+                parts = _parts_in_order(held, provider)
+            best = max(best, parts)
             if best == len(held):
                 break
         else:
@@ -202,8 +211,7 @@ def _flat(levels: np.ndarray, selection: Selection) -> np.ndarray:
 
 def _provider_sequences(market: RecentSteps, selection: Selection, *, has_masks: bool, is_flat: bool) -> Iterator[_Sequences]:
     """Yield the decisions of each provider and its present observation, as a learner of this selection would hold them."""
-    rings = market.shown["fingerprints"], market.levels, market.masks
-    observations, levels, masks = (oldest_first(ring, market.shown["count"]) for ring in rings)
+    observations, levels, masks = market.read()
     is_kept = levels[:, 0, 0] != NO_LEVEL
     is_kept[-1:] = True
     for provider in range(levels.shape[1] if len(levels) else 0):
@@ -215,6 +223,19 @@ def _provider_sequences(market: RecentSteps, selection: Selection, *, has_masks:
         offered = allowed[:, selection.mask_indices]
         offered_hashes = fingerprints(flat_masks(offered, selection.sizes) if is_flat else offered) if has_masks else None
         yield observations[is_kept, provider], actions, offered_hashes
+
+
+def _parts_in_order(held: list[np.ndarray | None], provider: _Sequences) -> int:
+    """Count the sequences, from the first, whose steps the provider has all taken, with any others between them."""
+    pairs = []
+    for index, (part, recorded) in enumerate(zip(held, provider, strict=True)):
+        if part is None or recorded is None:
+            continue
+        pairs.append((part.tolist(), recorded.tolist()))
+        wanted, taken = (zip(*side, strict=True) for side in zip(*pairs, strict=True))
+        if not all(step in taken for step in wanted):  # each search goes on where the last has ended
+            return index
+    return len(held)
 
 
 def _matching_parts(held: list[np.ndarray | None], provider: _Sequences, stride: int) -> int:

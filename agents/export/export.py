@@ -29,7 +29,7 @@ from wwwserve.agents.export.actors import NormalizedActor, logit_count, version_
 from wwwserve.agents.export.check import check_decisions, check_logits, check_translation
 from wwwserve.agents.export.selection_layers import Selected, card_entries, widen
 from wwwserve.agents.export.source import ExportSource, read_source
-from wwwserve.agents.export.trainers import check_training
+from wwwserve.agents.export.trainers import check_statistics_given, check_training
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.policies.policy import (
@@ -110,12 +110,15 @@ def export(
     heads: Names = None,
     fixed_levels: Mapping[str, int] | None = None,
     q_values: bool = False,
+    trainer: Any = None,
+    module: str | None = None,
     check_environment: bool = True,
 ) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
-    policy   a model of PPO, A2C, MaskablePPO, RecurrentPPO, DQN or QR-DQN, or its policy; an RLlib module or algorithm;
-             a BenchMARL experiment with one shared MLP; or an actor: a torch module that maps observations, (n, 106), to logits
+    policy   a model of PPO, A2C, MaskablePPO, RecurrentPPO, DQN or QR-DQN, or an RLlib algorithm;
+             the policy or module of one, with `trainer`; a BenchMARL experiment with one shared MLP;
+             or an actor: a torch module that maps observations, (n, 106), to logits
              (n, 20), 5 each of accept, forward, commit and price, or to those of the flat actions, (n, 625);
              in older markets, (n, 95) or (n, 73) to (n, 15) or (n, 125). It is left as it is.
              A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory).
@@ -129,6 +132,8 @@ def export(
     price_levels   `market.price_levels` of the training, each with a logit; None = the environment's, the origin's, or five
     heads, fixed_levels  of the training, if the network has outputs for only some heads; None = the environment's, or all
     q_values       whether an actor's outputs are Q-values of flat actions. The policy then takes the best allowed action
+    trainer        the model, algorithm or EnvRunner that `policy` is a part of; only it knows the environment of the training
+    module         the id of the module to export, if an RLlib algorithm has several
     check_environment  False vouches that the network is meant for the market's own observations, masks and actions, under
              `vec_normalize` if there is one. Its trainer's last steps are then not compared with the market's
     returns  folder
@@ -137,7 +142,7 @@ def export(
     """
     target = Path(folder)
     name = target.name
-    source = read_source(policy, name, vec_normalize, is_own_run=origin is not None)
+    source = read_source(policy, name, vec_normalize, trainer, module)
     if source is None:
         arguments = origin, decision_interval_s, vec_normalize, price_levels, heads, fixed_levels
         if q_values or any(argument is not None for argument in arguments):
@@ -150,6 +155,7 @@ def export(
     selection = _selection(source, name, markups, heads, fixed_levels)
     actor = _servable_actor(source, selection, name, len(markups), q_values=q_values)
     if origin is None:
+        check_statistics_given(source, name)
         if check_environment:
             check_training(source, selection, name, interval_s)
         origin = _bare_origin(interval_s, source.terms.get("market"), source.agent_steps)

@@ -1,9 +1,8 @@
 """Finds the network in what SB3's Q-learners, BenchMARL and RLlib train. The last two are imported only for objects of theirs."""
 
 import copy
-import inspect
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import torch
@@ -54,36 +53,40 @@ def is_experiment(policy: object) -> bool:
 
 
 def is_of_rllib(policy: object) -> bool:
-    return _is_algorithm(policy) or _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule")
+    return is_algorithm(policy) or _is_instance(policy, "ray.rllib.core.rl_module.rl_module", "RLModule")
 
 
-def _is_algorithm(policy: object) -> bool:
+def is_algorithm(policy: object) -> bool:
     return _is_instance(policy, "ray.rllib.algorithms.algorithm", "Algorithm")
 
 
 def _has_several_modules(policy: object) -> bool:
-    return _is_algorithm(policy) or _is_instance(policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule")
+    return is_algorithm(policy) or _is_instance(policy, "ray.rllib.core.rl_module.multi_rl_module", "MultiRLModule")
 
 
-def model_of(policy: object) -> BaseAlgorithm | None:
-    """Return the SB3 model that a policy or layer is a part of, if the caller holds it. Only the model knows the environment."""
-    models = (value for value in _variables_of_callers() if issubclass(type(value), BaseAlgorithm) and hasattr(value, "policy"))
-    return next((model for model in models if any(part is policy for part in model.policy.modules())), None)
-
-
-def rllib_parts(policy: Any) -> tuple[Any, Any, str | None]:
-    """Return the module, the algorithm or EnvRunner that plays it if the caller holds one, and its id among several agents."""
-    if _is_algorithm(policy) and len(policy.config.policies) == 1:
-        [module_id] = policy.config.policies
+def rllib_parts(policy: Any, trainer: Any, module_id: str | None, name: str) -> tuple[Any, Any, str | None]:
+    """Return the module, the algorithm or EnvRunner that plays it, and its id among several agents."""
+    if is_algorithm(policy):
+        ids = sorted(policy.config.policies)
+        if module_id is None and len(ids) == 1:
+            [module_id] = ids
+        if module_id not in ids:
+            raise PolicyError(
+                f"{name}: module must name one of the algorithm's modules, {', '.join(ids)}, got {module_id!r}; "
+                f'call export(algorithm, folder, module="{ids[0]}")'
+            )
         return policy.get_module(module_id), policy, module_id if policy.config.is_multi_agent else None
-    for value in _variables_of_callers():
-        runner = getattr(value, "env_runner", None) if _is_algorithm(value) else value
-        if _is_instance(runner, "ray.rllib.env.env_runner", "EnvRunner"):
-            played: Any = vars(runner).get("module")
-            for module_id, module in played.items() if _has_several_modules(played) else [(None, played)]:
-                if module is policy:
-                    return policy, value, module_id
-    return policy, None, None
+    if trainer is None:
+        return policy, None, None
+    runner = trainer.env_runner if is_algorithm(trainer) else trainer
+    played: Any = vars(runner).get("module") if _is_instance(runner, "ray.rllib.env.env_runner", "EnvRunner") else None
+    for played_id, module in played.items() if _has_several_modules(played) else [(None, played)]:
+        if module is policy:
+            return policy, trainer, played_id
+    raise PolicyError(
+        f"{name}: trainer must be the algorithm or EnvRunner that plays this module, got a {type(trainer).__name__} that does not; "
+        "call export(algorithm, folder, module=ID)"
+    )
 
 
 def gives_q_values(module: torch.nn.Module, model: BaseAlgorithm | None) -> bool:
@@ -91,14 +94,6 @@ def gives_q_values(module: torch.nn.Module, model: BaseAlgorithm | None) -> bool
     if isinstance(module, QNetwork) or (model is not None and isinstance(model.policy, DQNPolicy)):
         return True
     return isinstance(module, torch.nn.Sequential) and len(module) > 0 and gives_q_values(module[-1], None)
-
-
-def _variables_of_callers() -> Iterator[Any]:
-    """Yield the variables on the call stack, and the attributes of each `self`: a network has no reference to its trainer."""
-    frame = inspect.currentframe()
-    while frame := frame and frame.f_back:
-        variables = dict(frame.f_locals)
-        yield from [*variables.values(), *getattr(variables.get("self"), "__dict__", {}).values(), *frame.f_globals.values()]
 
 
 def _is_instance(value: object, module: str, class_name: str) -> bool:
@@ -196,7 +191,9 @@ class _RLModuleLayers(torch.nn.Module):
 
 def from_rllib(module: Any, name: str) -> Network:
     if _has_several_modules(module):
-        raise PolicyError(f"{name}: export needs one RLlib module, got {type(module).__name__}; pass algorithm.get_module(ID)")
+        raise PolicyError(
+            f"{name}: export needs one RLlib module, got {type(module).__name__}; call export(algorithm, folder, module=ID)"
+        )
     if module.is_stateful():
         raise PolicyError(
             f"{name}: an RLlib module must keep no state, got a recurrent one; train with use_lstm=False, or wrap it in a torch "

@@ -24,11 +24,11 @@ from wwwserve.market.observation import SIZE_BY_VERSION
 
 _NO_MODEL = (
     "without its model, export cannot tell whether a policy was trained on normalised or otherwise transformed observations; "
-    "pass the model itself, or the vec_normalize= of its training"
+    "call export(model, folder) or export(model.policy, folder, trainer=model), or pass the vec_normalize= of its training"
 )
 _NO_ALGORITHM = (
     "without its algorithm, export cannot tell whether a connector such as MeanStdFilter, or a wrapper, transformed "
-    "the observations or actions of an RLlib module; pass the algorithm itself, or keep it in a variable of export's caller"
+    'the observations or actions of an RLlib module; call export(algorithm, folder, module="provider"), with the id of your module'
 )
 
 
@@ -57,28 +57,35 @@ class ExportSource:
         return (int(self.action_space.n),) if isinstance(self.action_space, Discrete) else ()
 
 
-def read_source(policy: object, name: str, statistics: VecNormalize | None, *, is_own_run: bool) -> ExportSource | None:
-    """Return None for a policy that was not trained in torch.
-
-    statistics  that the caller states
-    is_own_run  whether train.py has trained it, whose environments need no check
-    """
+def read_source(
+    policy: object, name: str, statistics: VecNormalize | None = None, trainer: object = None, module_id: str | None = None
+) -> ExportSource | None:
+    """Return None for a policy that was not trained in torch. The last three arguments are those that the caller states."""
+    if module_id is not None and not libraries.is_algorithm(policy):
+        raise PolicyError(f"{name}: module is for an algorithm of RLlib, got {type(policy).__name__}; leave it out")
+    if trainer is not None and trainer is not policy and not isinstance(policy, torch.nn.Module):
+        raise PolicyError(f"{name}: trainer is for a network that is passed alone, got {type(policy).__name__}; leave it out")
     if libraries.is_experiment(policy):
         return replace(_read_network(libraries.from_experiment(policy, name), name, statistics), trainer=policy)
     if libraries.is_of_rllib(policy):
-        module, trainer, module_id = libraries.rllib_parts(policy)
+        module, trainer, module_id = libraries.rllib_parts(policy, trainer, module_id, name)
         source = _read_network(libraries.from_rllib(module, name), name, statistics)
         return replace(source, trainer=trainer, module_id=module_id, lacks_trainer=_NO_ALGORITHM if trainer is None else "")
     if isinstance(policy, BaseAlgorithm):
-        source = _read_sb3(policy.policy, policy, name, statistics)
-        return replace(source, terms=_terms_of(policy.get_env(), policy), agent_steps=policy.num_timesteps)
+        trainer = policy
+        policy = policy.policy
     if not isinstance(policy, torch.nn.Module):
         return None
-    model = None if is_own_run else libraries.model_of(policy)
-    source = _read_sb3(policy, model, name, statistics)
-    if not (is_own_run or model or statistics) and any(isinstance(part, BasePolicy) for part in policy.modules()):
-        return replace(source, lacks_trainer=_NO_MODEL)
-    return source
+    if trainer is None:
+        is_of_sb3 = any(isinstance(part, BasePolicy) for part in policy.modules())
+        return replace(_read_sb3(policy, None, name, statistics), lacks_trainer=_NO_MODEL if is_of_sb3 and not statistics else "")
+    if not isinstance(trainer, BaseAlgorithm):
+        raise PolicyError(
+            f"{name}: the trainer of a {type(policy).__name__} must be a model of Stable-Baselines3, got {type(trainer).__name__}; "
+            "pass the model, experiment or algorithm itself in place of the network"
+        )
+    source = _read_sb3(policy, trainer, name, statistics)
+    return replace(source, terms=_terms_of(trainer.get_env(), trainer), agent_steps=trainer.num_timesteps)
 
 
 def _read_sb3(policy: torch.nn.Module, model: BaseAlgorithm | None, name: str, statistics: VecNormalize | None) -> ExportSource:

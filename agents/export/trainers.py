@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.off_policy_algorithm import OffPolicyAlgorithm
-from stable_baselines3.common.vec_env import VecNormalize
+from stable_baselines3.common.vec_env import VecNormalize, unwrap_vec_normalize
 
 from wwwserve.agents.export.environment import (
     ANY_ACTION,
@@ -25,10 +25,13 @@ from wwwserve.agents.export.environment import (
 from wwwserve.agents.export.libraries import MASK, is_experiment
 from wwwserve.agents.export.source import ExportSource
 from wwwserve.agents.policies.registry import PolicyError
-from wwwserve.envs.recent_steps import MAX_STEPS, fingerprints, oldest_first
+from wwwserve.envs.recent_steps import MAX_STEPS, fingerprints
 from wwwserve.envs.selection import Selection
 
 _NEEDS_STATISTICS = "pass vec_normalize=VecNormalize.load(path, env) with the statistics of its training"
+_EXPORT_AFTER_LEARNING = "export after it has learned there, at the end of a rollout"
+_MIN_VALUES = 32
+"""Fewer normalised values may all lie between 0 and 1 by chance."""
 
 
 def check_training(source: ExportSource, selection: Selection, name: str, interval_s: float) -> None:
@@ -41,102 +44,97 @@ def check_training(source: ExportSource, selection: Selection, name: str, interv
     if source.lacks_trainer:
         raise PolicyError(f"{name}: {source.lacks_trainer}. {VOUCH}")
     if isinstance(trainer, BaseAlgorithm):
-        _check_normalisation(trainer, source.statistics, name)
-        _check_earlier_environment(trainer, source.statistics, name)
-        _check_present_environment(trainer, selection, name, repeats)
+        if _holds_steps(trainer):
+            _compare_model(trainer, selection, name, repeats)
+        else:
+            _check_normalisation(trainer, source.statistics, name)
+            _check_without_steps(trainer, source.statistics, name)
     elif is_experiment(trainer):
         compare(*_read_experiment(trainer), selection, name, repeats)
     elif trainer is not None:
         _check_rllib(trainer, source.module_id, selection, name, repeats)
+    elif source.statistics is not None:
+        _require_plain(source.statistics, name, "the network comes without its trainer", "pass trainer=model")
 
 
-def _shown_to(owner: Any) -> dict[str, Any] | None:
-    """Return the record that the spaces of a model or an environment carry. Those that a wrapper has replaced have none."""
-    spaces = (getattr(owner, key, None) for key in ("observation_space", "action_space"))
-    return next(filter(None, (getattr(space, "shown_observations", None) for space in spaces)), None)
+def check_statistics_given(source: ExportSource, name: str) -> None:
+    """Refuse a model that has plainly lost its VecNormalize, even if the caller vouches for its environment."""
+    model = source.trainer
+    if not isinstance(model, BaseAlgorithm) or source.statistics is not None or _holds_steps(model):
+        return
+    seen, original = _last_input(model), model._last_original_obs
+    if seen is not None and original is not None and _is_in_range(original) and not _is_in_range(seen):
+        way_out = f"{_NEEDS_STATISTICS}, or export a torch module that includes the normalisation"
+        raise PolicyError(f"{name}: the model was trained on normalised observations; {way_out}")
 
 
-def _saved_record(model: BaseAlgorithm) -> dict[str, Any] | None:
-    """Return the record of the model's spaces, unless it is a copy that has missed the last training."""
-    shown = _shown_to(model)
-    return shown if shown is not None and shown["time_ns"] >= model.start_time > 0 else None
+def _holds_steps(model: BaseAlgorithm) -> bool:
+    return model.get_env() is not None and _history_of(model).latest is not None
 
 
-def _was_shown(shown: dict[str, Any], observations: np.ndarray) -> bool:
-    """The record of a model's spaces is that of the first of several environments."""
-    steps, held = oldest_first(shown["fingerprints"], shown["count"]), fingerprints(observations)
-    return bool(np.isin(held, steps).sum() >= min(steps.shape[1], len(held)))
+def _record_of_0_18(model: BaseAlgorithm) -> dict[str, Any]:
+    """Return what the spaces in a zip of 0.18.0 tell of the model's last training, if anything."""
+    records = (getattr(space, "shown_observations", None) for space in (model.observation_space, model.action_space))
+    return next((record for record in records if record and record["time_ns"] >= model.start_time > 0), {})
 
 
 def _last_input(model: BaseAlgorithm) -> Any:
     """Return the last observations that the network got, or None: `load` with an environment and `set_env` forget `_last_obs`."""
-    if model._last_obs is not None:
-        return model._last_obs
-    record = _saved_record(model)
-    if record and record.get("last_input") is not None:
-        return record["last_input"]
-    if isinstance(model, OffPolicyAlgorithm):
-        return model._last_original_obs if record and not record["is_normalised"] else None
-    observations = _rollout(model, "observations")
-    return None if observations is None else observations[-1]
+    return _record_of_0_18(model).get("last_input") if model._last_obs is None else model._last_obs
 
 
-def _is_in_range(observations: np.ndarray) -> bool:
+def _is_in_range(observations: Any) -> bool:
     return bool(0.0 <= observations.min() <= observations.max() <= 1.0)
 
 
 def _check_normalisation(model: BaseAlgorithm, statistics: VecNormalize | None, name: str) -> None:
-    seen, record = _last_input(model), _saved_record(model)
+    seen, original = _last_input(model), model._last_original_obs  # only VecNormalize and replay buffers set the second
     if statistics is not None and statistics.norm_obs:
         moments: Any = statistics.obs_rms
         if model.num_timesteps and not moments.mean.any():
             raise PolicyError(f"{name}: its VecNormalize is new, and lacks the statistics that normalise; {_NEEDS_STATISTICS}")
-        if record and model.num_timesteps and not record["is_normalised"]:
+        if model.num_timesteps and (original is None or (seen is not None and seen.size >= _MIN_VALUES and _is_in_range(seen))):
             raise PolicyError(f"{name}: the model was trained on raw observations, but its VecNormalize normalises; leave that out")
-    elif model._last_original_obs is None:  # only VecNormalize and replay buffers set it
-        return
-    elif (seen is not None and not _is_in_range(seen)) or (seen is None and record and record["is_normalised"]):
-        way_out = f"{_NEEDS_STATISTICS}, or export a torch module that includes the normalisation"
-        raise PolicyError(f"{name}: the model was trained on normalised observations; {way_out}. {VOUCH}")
-    elif seen is None and record is None and statistics is None:
+    elif original is not None and seen is None and statistics is None:
         raise PolicyError(
             f"{name}: the model may have been trained on normalised observations, and has forgotten its last ones; "
             f"{_NEEDS_STATISTICS}, or load it with force_reset=False, which keeps them. {VOUCH}"
         )
 
 
-def _check_earlier_environment(model: BaseAlgorithm, statistics: VecNormalize | None, name: str) -> None:
-    """Check a model that was loaded, or given another environment. Of its training, it holds at most the last observations."""
-    env, shown, record = model.get_env(), _shown_to(model), _saved_record(model)
-    if not model.start_time or (env is not None and shown is not None and shown is _shown_to(env)):
-        return
+def _check_without_steps(model: BaseAlgorithm, statistics: VecNormalize | None, name: str) -> None:
+    """Check a model that is new or loaded. The environment that the caller has given it stands for that of its training."""
+    env, record = model.get_env() or statistics, _record_of_0_18(model)
+    cause = "the trainer holds no step in that environment"
     seen = None if statistics is not None and statistics.norm_obs else _last_input(model)
-    if record and record["converters"]:
-        cause = "the model no longer holds its steps there"
-        raise not_comparable(name, sorted(record["converters"]), cause, "export it in the program that trains it")
-    if record and record["own_wrappers"] and seen is None and statistics is None:
-        cause = "the model has forgotten its last observations"
-        raise not_comparable(name, sorted(record["own_wrappers"]), cause, "load it without env=, or with force_reset=False")
-    if shown and not record and env is None and statistics is None:
-        cause = "a model has no record of its last steps if it was loaded into a SubprocVecEnv, or saved after that was closed"
-        raise not_comparable(name, [], cause, "load it with env=, in the wrappers of its training, and force_reset=False")
-    # Without a record, as in a zip of 0.17.0, only the range tells
-    if seen is not None and not (_was_shown(record, seen) if record else env is not None or _is_in_range(seen)):
-        got = "saved observations that the market had not shown in its last steps (unless it played on for long before the save)"
-        raise changed(name, [], "transform observations", got)
+    if record.get("converters"):
+        raise not_comparable(name, sorted(record["converters"]), cause, _EXPORT_AFTER_LEARNING)
+    if seen is not None and not (_is_in_range(seen) and (not record or np.isin(fingerprints(seen), record["fingerprints"]).any())):
+        raise changed(name, [], "transform observations", "saved observations that the market has not shown")
+    if model._last_obs is None and _rollout(model, "actions") is not None:
+        raise not_comparable(name, [], "the model's steps are of an environment that it no longer has", "export before set_env")
+    terms = getattr(model.action_space, "training_terms", None)
+    is_of_0_17 = terms is not None and "format" not in terms and not hasattr(model.action_space, "shown_observations")
+    if env is not None:
+        _require_plain(env, name, cause, _EXPORT_AFTER_LEARNING)
+    elif model.num_timesteps and not (record or is_of_0_17):  # stored models of those releases stay exportable
+        way_out = "load it with the environment of its training, as in load(path, env, force_reset=False)"
+        raise not_comparable(name, [], "a saved model holds neither its steps nor its wrappers", way_out)
 
 
-def _check_present_environment(model: BaseAlgorithm, selection: Selection, name: str, repeats: int) -> None:
+def _require_plain(env: Any, name: str, cause: str, way_out: str) -> None:
+    """Refuse an environment with a layer that may change something, other than its VecNormalize."""
+    if suspects := read_environment(env, unwrap_vec_normalize(env)).suspects:
+        raise not_comparable(name, suspects, cause, way_out)
+
+
+def _compare_model(model: BaseAlgorithm, selection: Selection, name: str, repeats: int) -> None:
     env, statistics = model.get_env(), model.get_vec_normalize_env()
-    if env is None:
-        return
     environment = read_environment(env, statistics)
-    record = _saved_record(model)
-    has_learned_elsewhere = record is not None and record is not _shown_to(env)
-    if not environment.suspects or (has_learned_elsewhere and not environment.converters):
+    if not environment.suspects:
         return
     history = _history_of(model)
-    if statistics is not None and statistics.norm_obs and history.latest is not None:
+    if statistics is not None and statistics.norm_obs:
         chain = list(layers(env))
         outer = [type(layer).__name__ for layer in chain[: chain.index(statistics)] if not is_transparent(layer)]
         original: Any = statistics.get_original_obs()
@@ -164,7 +162,7 @@ def _history_of(model: Any) -> History:
 
 def _rollout(model: Any, key: str) -> np.ndarray | None:
     """Return an array of an on-policy model's buffer as (steps, agents, entries); an update flattens it by agent."""
-    buffer = model.rollout_buffer
+    buffer: Any = getattr(model, "rollout_buffer", None)
     values = getattr(buffer, key, None)
     if values is None or not buffer.pos:
         return None

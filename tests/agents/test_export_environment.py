@@ -1,6 +1,7 @@
 """An export acts as the policy did in its own environment, or is refused with the cause."""
 
 import logging
+import pickle
 import sys
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +23,8 @@ from stable_baselines3.common.vec_env import DummyVecEnv, SubprocVecEnv, VecEnvW
 import wwwserve
 from wwwserve import PolicyError, export, load_trained
 from wwwserve.agents.export.source import read_source
-from wwwserve.agents.export.trainers import check_training
+from wwwserve.agents.export.trainers import check_statistics_given, check_training
+from wwwserve.envs.recent_steps import fingerprints
 from wwwserve.envs.selection import Selection
 
 EVERYTHING = Selection(106, wwwserve.terms("open").markups)
@@ -102,6 +104,33 @@ class Scaled(gymnasium.RewardWrapper):
         return reward / 10
 
 
+class NeverRelease(gymnasium.ActionWrapper):
+    def action(self, action):
+        action[2] = max(action[2], 1)
+        return action
+
+
+class VecNeverRelease(VecRecorder):
+    def step_async(self, actions):
+        self.venv.step_async(np.maximum(actions, 1, out=actions))
+
+
+class RootsInPlace(gymnasium.ObservationWrapper):
+    def observation(self, observation):
+        return np.sqrt(observation, out=observation)
+
+
+class FirstActionShifted(Recorder):
+    def step(self, action):
+        return super().step(action if self.steps else (action + 1) % 5)
+
+
+class WarmStart(gymnasium.Wrapper):
+    def reset(self, **arguments):
+        self.env.reset(**arguments)
+        return self.env.step(np.zeros(4, np.int64))[0], {}
+
+
 def roots(**selection):
     return TransformObservation(provider(**selection), np.sqrt, None)
 
@@ -122,9 +151,10 @@ def trained(algorithm, env, steps=STEPS, **learning):
     return model.learn(steps * model.n_envs, **learning)
 
 
-def check(policy, statistics=None, interval_s=20.0):
+def check(policy, statistics=None, interval_s=20.0, trainer=None):
     """Do the export's check without the seconds of its translation."""
-    source = read_source(policy, "mine", statistics, is_own_run=False)
+    source = read_source(policy, "mine", statistics, trainer)
+    check_statistics_given(source, "mine")
     check_training(source, source.selection or EVERYTHING, "mine", interval_s)
     return source
 
@@ -142,6 +172,9 @@ def check(policy, statistics=None, interval_s=20.0):
         (PPO, lambda: Noise(provider()), "observations.*check_environment=False"),
         (PPO, lambda: Late(provider()), "delay observations"),
         (PPO, lambda: Twice(provider()), "skip decisions"),
+        (PPO, lambda: RootsInPlace(provider()), "transform observations"),
+        (PPO, lambda: NeverRelease(provider()), r"transform actions.*test_export_environment.py:\d+.*NeverRelease"),
+        (PPO, lambda: VecNormalize(VecNeverRelease(markets())), "transform actions.*VecNeverRelease"),
         (A2C, capped, "transform actions"),
         (PPO, lambda: VecNormalize(DummyVecEnv([capped] * 8)), "transform actions"),
         (DQN, lambda: normalised(capped(heads=["commit"])), "transform actions"),
@@ -169,6 +202,22 @@ def test_a_wrapper_that_changes_what_the_policy_sees_or_does_is_refused(algorith
 def test_a_wrapper_that_changes_nothing_passes(algorithm, make):
     model = trained(algorithm, make())
     assert check(model).trainer is model
+
+
+@pytest.mark.parametrize("wrap", [lambda env: env, normalised])
+def test_one_changed_action_early_in_a_long_rollout_is_refused_but_not_a_step_before_an_episode(wrap):
+    with pytest.raises(PolicyError, match="transform actions"):
+        check(trained(PPO, wrap(FirstActionShifted(provider())), 96))
+    check(trained(PPO, wrap(WarmStart(TimeLimit(provider(), 20 + 70))), 160))
+
+
+def test_learning_changes_neither_a_space_nor_which_one_a_model_has(tmp_path):
+    trained(PPO, provider()).save(tmp_path / "model")
+    model = PPO.load(tmp_path / "model", provider())
+    spaces = model.observation_space, model.action_space, model.get_env().observation_space
+    before = pickle.dumps(spaces)
+    model.learn(STEPS)
+    assert model.observation_space is spaces[0] and model.action_space is spaces[1] and pickle.dumps(spaces) == before
 
 
 def test_the_check_takes_no_step_and_passes_after_an_evaluation():
@@ -202,23 +251,15 @@ def test_markets_in_other_processes_are_compared(tmp_path):
         model = trained(PPO, env)
         with pytest.raises(PolicyError, match="transform actions.*TransformAction"):
             check(model)
-        model.save(tmp_path / "capped")
-    with pytest.raises(PolicyError, match="cannot tell whether TransformAction"):
-        check(PPO.load(tmp_path / "capped"))
+    with closing(SubprocVecEnv([lambda: NeverRelease(provider())], "fork")) as env, pytest.raises(PolicyError, match="actions"):
+        check(trained(PPO, env, 64))
     with closing(SubprocVecEnv([lambda: Recorder(provider())] * 2, "fork")) as env:
         model = trained(PPO, env)
         check(model)
-        model.save(tmp_path / "open")
-        trained(PPO, Roots(env)).save(tmp_path / "roots")
-    check(PPO.load(tmp_path / "open"))
-    with pytest.raises(PolicyError, match="transform observations"):
-        check(PPO.load(tmp_path / "roots"))
     with pytest.raises(PolicyError, match="closed SubprocVecEnv"):
         check(model)
     model.save(tmp_path / "model")
-    with pytest.raises(PolicyError, match="load it with env="):
-        check(PPO.load(tmp_path / "model"))
-    check(PPO.load(tmp_path / "model", provider(), force_reset=False))
+    check(PPO.load(tmp_path / "model", provider()))
 
 
 @pytest.fixture(params=[PPO, DQN])
@@ -233,86 +274,110 @@ def saved(request, tmp_path):
     return save
 
 
-def test_a_loaded_model_of_a_plain_environment_passes(saved):
+def test_a_loaded_model_passes_only_with_a_plain_environment(saved):
     for load in saved(Scaled(provider(**COMMIT))):
-        assert check(load()).statistics is check(load(provider(**COMMIT))).statistics is None
+        assert check(load(Scaled(provider(**COMMIT)), force_reset=False)).statistics is None
+        with pytest.raises(PolicyError, match=r"load\(path, env, force_reset=False\).*check_environment=False"):
+            check(load())
         with pytest.raises(PolicyError, match="VecNormalize is new"):
             check(load(normalised(provider(**COMMIT))))
 
 
-def test_a_model_that_learns_on_after_a_load_is_saved_with_its_new_environment(saved, tmp_path):
-    def continued(env):
-        load(env).learn(STEPS, reset_num_timesteps=False).save(tmp_path / "continued")
-        return load.func(tmp_path / "continued")
-
+def test_a_model_that_learns_on_after_a_load_is_compared_in_its_new_environment(saved):
     load = saved(provider(**COMMIT))[0]
-    assert check(continued(provider(**COMMIT))).statistics is None
-    with pytest.raises(PolicyError, match="cannot tell whether TransformAction"):
-        check(continued(capped(**COMMIT)))
-
-
-def test_a_loaded_model_of_a_recorded_environment_passes_with_its_last_observations(saved):
-    for load in saved(Recorder(provider(**COMMIT))):
-        assert check(load()).statistics is check(load(Recorder(provider(**COMMIT)))).statistics is None
+    check(load(Recorder(provider(**COMMIT))).learn(STEPS, reset_num_timesteps=False))
+    with pytest.raises(PolicyError, match="transform actions"):
+        check(load(capped(**COMMIT)).learn(2 * STEPS, reset_num_timesteps=False))
 
 
 @pytest.mark.parametrize("make", [roots, capped, lambda **_: ActionMasker(provider(**COMMIT), lambda _: np.arange(5) > 0)])
 def test_a_loaded_model_of_a_converted_environment_is_refused(saved, make):
     for load in saved(make(**COMMIT)):
-        for model in load(), load(provider(**COMMIT)):
-            with pytest.raises(PolicyError, match="cannot tell whether (Transform|ActionMasker)"):
+        for model in load(), load(make(**COMMIT), force_reset=False):
+            with pytest.raises(PolicyError, match="cannot tell whether (a wrapper|Transform|ActionMasker)"):
                 check(model)
 
 
-def test_a_loaded_model_whose_observations_the_market_never_showed_is_refused(saved):
-    for load in saved(Roots(markets(**COMMIT))):
-        for model in load(), load(markets(**COMMIT)):
-            with pytest.raises(PolicyError, match="transform observations|cannot tell whether Roots"):
-                check(model)
+def test_a_loaded_model_whose_observations_the_market_never_shows_is_refused(saved):
+    for load in saved(Shifted(markets(**COMMIT))):
+        with pytest.raises(PolicyError, match="transform observations"):
+            check(load(markets(**COMMIT), force_reset=False))
 
 
-def test_a_loaded_model_needs_the_statistics_of_its_training(saved):
+def test_a_zip_of_0_18_0_is_judged_by_the_record_in_its_spaces(tmp_path):
+    trained(PPO, provider()).save(tmp_path / "model")
+    model = PPO.load(tmp_path / "model")
+    record = {"time_ns": model.start_time, "fingerprints": fingerprints(model._last_obs), "converters": set()}
+    model.action_space.shown_observations = record
+    check(model)
+    record["converters"].add("NeverRelease")
+    with pytest.raises(PolicyError, match="cannot tell whether NeverRelease"):
+        check(model)
+
+
+def test_a_loaded_model_needs_the_statistics_of_its_training(saved, tmp_path):
     env = normalised(provider(**COMMIT), clip_obs=1.0)
     for load in saved(env):
         for model in load(), load(provider(**COMMIT)):
             with pytest.raises(PolicyError, match="normalised observations.*vec_normalize="):
                 check(model)
             assert check(model, env).statistics is env
+        with pytest.raises(PolicyError, match="normalised observations.*vec_normalize="):
+            export(load(), tmp_path / "mine", check_environment=False)
+
+
+def test_a_loaded_model_of_raw_observations_takes_no_statistics(saved):
+    env = normalised(provider(**COMMIT))
+    env.reset()
+    for load in saved(provider(**COMMIT)):
+        with pytest.raises(PolicyError, match="trained on raw observations"):
+            check(load(), env)
 
 
 def test_a_loaded_model_whose_rewards_were_normalised_needs_no_statistics(saved):
     for load in saved(normalised(provider(**COMMIT), norm_obs=False)):
-        assert check(load()).statistics is check(load(provider(**COMMIT))).statistics is None
+        assert check(load(provider(**COMMIT), force_reset=False)).statistics is None
 
 
 def test_a_plain_environment_does_not_hide_the_wrapper_of_the_training():
     model = trained(PPO, Roots(markets()))
     model.set_env(markets())
-    with pytest.raises(PolicyError, match="transform observations"):
+    with pytest.raises(PolicyError, match="export before set_env"):
         check(model)
 
 
 def test_a_policy_needs_its_model_or_its_statistics():
     env = VecNormalize(markets())
-    policy = PPO("MlpPolicy", env).policy
-    with pytest.raises(PolicyError, match="without its model.*vec_normalize="):
-        check(policy)
-    assert check(policy, env).statistics is env
     model = PPO("MlpPolicy", env)
-    assert check(model.policy).statistics is env
+    with pytest.raises(PolicyError, match="without its model.*trainer=model.*vec_normalize="):
+        check(model.policy)
+    assert check(model.policy, env).statistics is check(model.policy, trainer=model).statistics is env
+    with pytest.raises(PolicyError, match="cannot tell whether Roots.*trainer=model"):
+        check(model.policy, VecNormalize(Roots(markets())))
+
+
+def test_a_trainer_or_a_module_that_does_not_fit_the_policy_is_refused(tmp_path):
+    model = PPO("MlpPolicy", markets())
+    for policy, arguments, cause in (
+        (model.policy, {"trainer": model.get_env()}, "must be a model of Stable-Baselines3"),
+        ("ppo_node", {"trainer": model}, "trainer is for a network"),
+        (model, {"module": "provider"}, "module is for an algorithm of RLlib"),
+    ):
+        with pytest.raises(PolicyError, match=cause):
+            export(policy, tmp_path / "mine", **arguments)
 
 
 @pytest.mark.parametrize(("algorithm", "part"), [(DQN, "q_net_target"), (QRDQN, "quantile_net")])
 def test_a_q_network_keeps_its_greedy_choice_and_the_normalisation_of_its_model(algorithm, part, tmp_path):
     model = algorithm("MlpPolicy", VecNormalize(markets(heads=["commit"])), buffer_size=100)
-    card = load_trained(export(getattr(model.policy, part), tmp_path / "mine")).policy.card
+    card = load_trained(export(getattr(model.policy, part), tmp_path / "mine", trainer=model)).policy.card
     assert card["action"]["flat"] == "q_values" and card["observation"]["normalized"]
 
 
 def test_a_part_of_a_model_is_refused_even_if_its_shape_fits(tmp_path):
     model = PPO("MlpPolicy", markets(), policy_kwargs={"net_arch": [20]})
     with pytest.raises(PolicyError, match="only a part of a PPO"):
-        export(model.policy.mlp_extractor.policy_net, tmp_path / "mine")
+        export(model.policy.mlp_extractor.policy_net, tmp_path / "mine", trainer=model)
 
 
 class Returns(torch.nn.Linear):
