@@ -24,7 +24,8 @@ imitation:                   # without warm_start, begin as a clone; null = untr
   masked: false              # true: the clone learns only the choice among allowed levels, and gets no noise
 networks: null               # markets simulated side by side
 league: auto                 # opponents, with the keys of league.yaml; null = self-play. Keys that you leave out have these values:
-                             # networks 0.8, opponent_fraction 0.6, snapshots 0, and a pool of tuned_pricing_rule five times and cartel once
+                             # networks 0.8, opponent_fraction 0.6, snapshots 0, and a pool of tuned_pricing_rule five times and cartel once,
+                             # without weights
 node_limits: null            # never, half or always: markets with the limits of a node that serves the policy as trained. Unless never,
                              # the quote is searched under them. Its default is never if env.limits has a target or as_trained, or if networks cannot be halved
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks

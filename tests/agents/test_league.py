@@ -11,7 +11,7 @@ from fake_batch import FakeBatch
 from learners import LEAGUE, MAPPO, ROWS, Notes, same, train, weights
 from stable_baselines3 import PPO
 
-from wwwserve import ProviderEnv, ProviderVecEnv, RunConfig, Simulation, configure, export, load, scenario, terms
+from wwwserve import ConfigError, ProviderEnv, ProviderVecEnv, RunConfig, Simulation, configure, export, load, scenario, terms
 from wwwserve.agents.baselines.autoscalers import TunedPricingRule
 from wwwserve.agents.baselines.rules import specialist, within_mask
 from wwwserve.agents.training.algorithms.imitation import imitate
@@ -61,6 +61,17 @@ def test_copies_of_a_network_meet_the_same_opponents() -> None:
     made.assign(np.ones(40, bool))
     assert made.own[::2].equal(made.own[1::2]) and np.array_equal(made.playing[::2], made.playing[1::2])
     assert len(set(made.playing)) > 2
+
+
+def test_the_policies_of_a_pool_play_as_often_as_their_weights_say() -> None:
+    made, _ = league(1000, networks=1.0, self_play_prob=0.0, pool=("paper", "random", "specialist"), weights=(1.5, 0, 0.5))
+    assert np.bincount(made.playing) / 1000 == pytest.approx([0.75, 0.0, 0.25], abs=0.05)
+
+
+@pytest.mark.parametrize("given", ["[1]", "[0,0]", "[1,-1]", "[1,.nan]"])
+def test_weights_that_do_not_fit_the_pool_are_refused(given: str) -> None:
+    with pytest.raises(ConfigError, match="weights"):
+        configure(RunConfig, ["agents.league.pool=[paper,random]", f"agents.league.weights={given}"])
 
 
 def test_opponents_play_in_their_share_of_networks() -> None:

@@ -98,7 +98,9 @@ class League(Seating):
     def _draw_member(self) -> int:
         if self.snapshots and (not self.named or self._chance(self.settings.self_play_prob)):
             return len(self.named) + self._below(len(self.snapshots))
-        return self._below(len(self.named))
+        if self.settings.weights is None:
+            return self._below(len(self.named))
+        return int(torch.multinomial(torch.tensor(self.settings.weights, dtype=torch.float64), 1, generator=self.random))
 
     @torch.no_grad()
     def _levels_of(self, member: int, seen: np.ndarray, masks: np.ndarray, rows: NDArray[np.bool_]) -> Actions:

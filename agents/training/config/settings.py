@@ -137,12 +137,16 @@ class LeagueSettings:
     opponent_fraction: Share = 0.6
     self_play_prob: Share = 0.5
     pool: tuple[str, ...] = (*["tuned_pricing_rule"] * 5, "cartel")
+    weights: tuple[Annotated[float, Range(0, 1e9, "")], ...] | None = field(default=None, kw_only=True)  # of the pool; null = equal
     snapshots: Annotated[int, Range(0, 1000, "past selves")] = 0
     snapshot_every: Annotated[int, Range(1, 10**12, "agent-steps")] = 200_000
 
     def __post_init__(self) -> None:
         if not self.pool and not self.snapshots:
             raise ValueError("pool must name a policy where snapshots is 0, got neither, so there are no opponents")
+        if self.weights is not None and (len(self.weights) != len(self.pool) or not any(self.weights)):
+            rule = f"must have a number for each of the {len(self.pool)} policies of pool, and one above 0"
+            raise ValueError(f"weights {rule}, got {list(self.weights)}; set it to null for equal weights")
         for name in self.pool:
             _check_opponent(name)
 
@@ -298,7 +302,7 @@ class Exported:
 
     @property
     def folder(self) -> Path:
-        from wwwserve.agents.policies.registry import folder_of, suffix_of
+        from wwwserve.agents.policies.registry import folder_of, read_card, suffix_of
 
         if not self.policy:
             raise ValueError("agents.policy must name the folder that wwwserve.export has written; add agents.policy=FOLDER")
@@ -309,6 +313,8 @@ class Exported:
         if suffix := suffix_of(self.policy):
             way_out = f"leave out {suffix}. To begin with the formula as its quote, set quote_search.start=always_on"
             raise ValueError(f"agents.policy must be a folder without held levels or a quote, got {self.policy}; {way_out}")
+        if "rule" in read_card(folder):
+            raise ValueError(f"agents.policy must have a network, got the rule {self.policy}; nodes serve it as it is")
         return folder
 
     @cached_property
