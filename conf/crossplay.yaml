@@ -1,5 +1,5 @@
 # wwwserve crossplay GROUP=OPTION KEY=VALUE ...
-defaults:  # a trained policy brings the scenario and the terms of its training instead
+defaults:  # a trained policy brings the scenario and the terms of its card instead, and its column has its limits
   - env: wwwserve
   - market: open
   - _self_

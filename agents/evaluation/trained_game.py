@@ -31,16 +31,17 @@ Limits = Mapping[str, Any] | None
 """Keys of a scenario's `limits`, on top of a node's defaults; None = the scenario's limits as they are."""
 
 
-def trained_overrides(policies: Iterable[str], given: Mapping[str, str]) -> dict[str, Any]:
+def trained_overrides(policies: Iterable[str], given: Mapping[str, str], may_differ: Collection[str] = ()) -> dict[str, Any]:
     """Return the settings that select the terms and the scenario of these policies' training. Rules select nothing.
 
-    given    the user's overrides by key. They are applied after the result
-    errors   ConfigError for cards that differ in a setting that is not given; PolicyError
+    given        the user's overrides by key. They are applied after the result
+    may_differ   keys of the scenario in which the cards need not agree; the first card gives them
+    errors       ConfigError for cards that differ in a setting that is not given; PolicyError
     """
     folders = {name: folder for name in policies if (folder := folder_of(name))}
     cards = {name: read_card(folder) for name, folder in folders.items()}
     overrides = {} if "market" in given else _market_overrides(cards, given)
-    if "env" not in given and (policy := _policy_with_scenario(cards, folders, given)):
+    if "env" not in given and (policy := _policy_with_scenario(cards, folders, given, may_differ)):
         warn_once(f"env: using the scenario of {policy}'s training, {cards[policy]['config']['env']['name']}")
         overrides["env"] = str(folders[policy] / CARD_FILE)
         if waivers := missing_waivers(cards[policy]["config"]):
@@ -96,13 +97,18 @@ def _market_overrides(cards: _Cards, given: Mapping[str, str]) -> dict[str, Any]
     if not cards:
         return {}
     terms = {name: asdict(trained_terms(card)) for name, card in cards.items()}
+    stated = [name for name, card in cards.items() if "standby" in ((card.get("config") or {}).get("market") or {})]
+    for name in terms.keys() - stated if stated else ():  # an older card fits a market with or without that charge
+        terms[name]["standby"] = terms[stated[0]]["standby"]
     if disagreement := _disagreement("market", terms, given):
         raise ConfigError(f"policies: {disagreement}; set market=NAME to play both under the same terms")
     policy, trained = next(iter(terms.items()))
     return overrides_for_terms(trained, given, f"the terms of {policy}'s training")
 
 
-def _policy_with_scenario(cards: _Cards, folders: Mapping[str, Path], given: Mapping[str, str]) -> str | None:
+def _policy_with_scenario(
+    cards: _Cards, folders: Mapping[str, Path], given: Mapping[str, str], may_differ: Collection[str]
+) -> str | None:
     """Choose the policy whose scenario is played; None = the default one. A policy trained in many scenarios yields to others."""
     configs = {name: card["config"] for name, card in cards.items() if "providers" in (card.get("config", {}).get("env") or {})}
     if "market" in given:
@@ -110,7 +116,7 @@ def _policy_with_scenario(cards: _Cards, folders: Mapping[str, Path], given: Map
         configs = {name: config for name, config in configs.items() if _game_of(trained_terms(cards[name])) is game}
     specialists = [name for name, config in configs.items() if not (config.get("mixture") or config.get("drawn_markets"))]
     scenarios = {name: asdict(_read_scenario(folders[name])) for name in specialists or configs}
-    if disagreement := _disagreement("env", scenarios, given):
+    if disagreement := _disagreement("env", scenarios, [*given, *may_differ]):
         if "market" in given or not specialists:
             return None
         raise ConfigError(f"policies: {disagreement}; set env=NAME to play both in the same scenario")

@@ -126,6 +126,8 @@ class OnnxPolicy(Sampling):
         self.card = read_card(self.folder)
         if "members" in self.card:
             raise PolicyError(f"{folder}: has a policy for each provider; name one, such as {member_folder(self.folder, 0)}")
+        if "rule" in self.card:
+            raise PolicyError(f"{folder}: is a rule, which has no network to continue or to hold levels of; name a trained policy")
         self.lacks_market = quote_on(self.card).kind.has_weights
         self.observation_version: int = self.card["observation"]["version"]
         self._size = SIZE_BY_VERSION[self.observation_version]

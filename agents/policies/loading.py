@@ -15,7 +15,7 @@ from wwwserve.agents.baselines.hindsight import Hindsight
 from wwwserve.agents.baselines.rules import RULES
 from wwwserve.agents.baselines.strangers import STRANGERS
 from wwwserve.agents.policies.inference import OnnxPolicy, PartlyFixedPolicy
-from wwwserve.agents.policies.interface import Policy, Sampling
+from wwwserve.agents.policies.interface import Policy, Sampling, card_of
 from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, member_seed
 from wwwserve.agents.policies.mixtures import mix_policies as mix_loaded
 from wwwserve.agents.policies.registry import (
@@ -31,6 +31,7 @@ from wwwserve.agents.policies.registry import (
     read_card,
     split_quote,
 )
+from wwwserve.agents.policies.rule_cards import rule_on
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import NOOP
 from wwwserve.market.observation import FLEET_VERSION
@@ -178,6 +179,8 @@ def _load_folder(folder: Path, sample_seed: int | None, levels: Sequence[int] | 
     if members:
         name = folder.resolve().name
         return replace(members[0], name=name, policy=Lineup(name, members, read_card(folder)))
+    if levels is None and "rule" in (card := read_card(folder)):
+        return LoadedPolicy(folder.resolve().name, "policy", "market", rule_on(card, folder), quote=quote_on(card))
     policy = (
         OnnxPolicy(folder, sample_seed=sample_seed)
         if levels is None
@@ -186,17 +189,21 @@ def _load_folder(folder: Path, sample_seed: int | None, levels: Sequence[int] | 
     return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))
 
 
+def source_folder(loaded: LoadedPolicy) -> Path | None:
+    """Return the folder from which a policy was loaded; None for one without."""
+    policy: Any = loaded.policy
+    if isinstance(policy, Lineup):
+        member = source_folder(policy.members[0])
+        return member.parent if member else None
+    is_stored = isinstance(policy, OnnxPolicy) or ("rule" in card_of(policy) and hasattr(policy, "folder"))
+    return policy.folder.resolve() if is_stored else None
+
+
 def with_distinct_names(policies: Sequence[LoadedPolicy]) -> list[LoadedPolicy]:
     """Tell trained policies of the same name apart by their folders, as seed0/ppo_wwwserve and seed1/ppo_wwwserve."""
 
-    def folder(loaded: LoadedPolicy) -> Path | None:
-        if isinstance(loaded.policy, Lineup):
-            member = folder(loaded.policy.members[0])
-            return member.parent if member else None
-        return loaded.policy.folder.resolve() if isinstance(loaded.policy, OnnxPolicy) else None
-
     def renamed(loaded: LoadedPolicy) -> LoadedPolicy:
-        own, namesakes = folder(loaded), {folder(other) for other in policies if other.name == loaded.name}
+        own, namesakes = source_folder(loaded), {source_folder(other) for other in policies if other.name == loaded.name}
         if own is None or len(namesakes) == 1:
             return loaded
         quote = f"+{FORMULA}" if loaded.name != own.name and loaded.name.endswith(f"+{FORMULA}") else ""

@@ -13,7 +13,7 @@ from benchmarks.games import heads
 from benchmarks.owners import __main__ as owners
 from benchmarks.owners import make_or_buy
 from benchmarks.quote import __main__ as quote
-from wwwserve import Simulation, configure, load, scenario, terms
+from wwwserve import Simulation, load, scenario, terms
 from wwwserve.agents.benchmark import entries
 from wwwserve.agents.evaluation import crossplay
 from wwwserve.agents.evaluation.scoring import Seat, score
@@ -27,8 +27,8 @@ def waves():
 
 
 def crossplay_table():
-    settings = configure(crossplay.Settings, ["market=open", "policies=[random,ppo_router]", "focal=[0,2]", "seeds=2"], "crossplay")
-    return [rewards.sum() for rewards in crossplay.play(settings).values()]
+    words = ["market=open", "policies=[random,ppo_router]", "focal=[0,2]", "seeds=2"]
+    return [rewards.sum() for rewards in crossplay.play(*crossplay.read_settings(words)).values()]
 
 
 def served(*, as_trained):
@@ -72,7 +72,7 @@ CALLERS = {
     "schelling": schelling,
 }
 PINNED = {
-    "crossplay": [-699.508, -880.314, -713.935, 626.932, 183.011, 707.097],
+    "crossplay": [283.174, -205.431, 141.007, 630.531, 102.381, 476.945],
     "served": [1035.986, 1.875, 1.337, 7961.711, 0.0],
     "served as trained": [1186.863, 1.896, 1.336, 7961.711, 0.0],
     "benchmark": [-735.882, 1.523, 1.515, 6574.0, 0.0, 0.0],
