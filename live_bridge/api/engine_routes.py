@@ -9,6 +9,7 @@ from live_bridge.api.client_writer import ClientWriter
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.stored_responses import IdRecorder
 from live_bridge.engine.answers import read_answer, record_error
+from live_bridge.engine.api_check import key_fault
 from live_bridge.engine.attempt_loop import AttemptLoop
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.aborts import AnswerAborted, has_aborted_choice
@@ -123,7 +124,7 @@ def _send_error(job: InFlightRequest, response: Response, error: Attempt, engine
     if response.started:
         response.abort()
         return
-    fault = engine.key_fault if error.status else "does not answer; `live_bridge doctor` says why"
+    fault = key_fault(engine.headers) if error.status else "does not answer; `live_bridge doctor` says why"
     response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
 
 
@@ -135,7 +136,7 @@ async def _attempt(
     engine = client.engines.engine_of(job)
     attempt = client.engines.begin_attempt(job)
     try:
-        with engine.in_use(), await client.send(request, engine) as reply:
+        with engine.traffic.in_use(), await client.send(request, engine) as reply:
             status, headers = reply.status, passed_out(reply.headers)
             job.engines_id = header_of(headers, b"x-request-id")
             if status >= 400:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from live_bridge.api.auth import retry_after
 from live_bridge.context import NodeContext
+from live_bridge.engine.api_check import key_fault
 from live_bridge.engine.pool import EnginePool
 from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE, Failed, Rejected
 from live_bridge.execution.attempt import NO_RETRY, REJECTED, UNAVAILABLE
@@ -136,7 +137,7 @@ class ErrorResponses:
         job.executor = error.peer
         engine = f"the engine of {self.name_of(error.peer)}"
         if error.status == 401 and not error.peer:
-            text = cause = f"{engine} {self._engines.engine_at(error).key_fault}"
+            text = cause = f"{engine} {key_fault(self._engines.engine_at(error).headers)}"
         elif error.is_refusal or error.status == 401:
             text = cause = f"{engine} refuses it with status {error.status}, and no other takes it"
         else:

@@ -109,7 +109,7 @@ class RequestSizer:
         if job.executor:
             per_event = float(max(attempt.event_tokens, 1))
         else:
-            per_event = self._engine_client.engines.engine_of(job).progress.tokens_per_event(job)
+            per_event = self._engine_client.engines.engine_of(job).traffic.progress.tokens_per_event(job)
         return round(per_event * (job.tokens + (0 if attempt.is_served else job.facts.choices)))
 
     def _executed_s(self, job: InFlightRequest) -> float:
@@ -117,7 +117,7 @@ class RequestSizer:
 
     def _tokens(self, job: InFlightRequest) -> int:
         """A stream that has not had its `usage` has only counted its events."""
-        return self._engine_client.engines.engine_of(job).progress.tokens(job) if job.facts.stream else job.tokens
+        return self._engine_client.engines.engine_of(job).traffic.progress.tokens(job) if job.facts.stream else job.tokens
 
     def _uncounted_tokens(self, job: InFlightRequest, size: Size) -> int:
         """Estimate one choice of an answer without `usage` by its text. Without text, the forecast stands.

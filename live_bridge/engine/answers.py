@@ -73,11 +73,11 @@ async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, resp
 def record_error(job: InFlightRequest, engine: EngineMonitor | None, status: int, response: WholeResponse) -> None:
     """Classify an engine's error. A 404 is an outage only if the engine denies a model that it lists."""
     facts, body = job.facts, response[2]
-    if engine and not job.is_answered and is_drain_error(status, body) and engine.note_draining(job):
+    if engine and not job.is_answered and is_drain_error(status, body) and engine.canaries.note_draining(job):
         job.attempt.fail(Failure.UNREACHABLE, f"engine: {engine.root} is shutting down")
         return
     failure = failure_of(status)
-    is_listed = not facts.model or (engine and engine.listed_name(facts.model))
+    is_listed = not facts.model or (engine and engine.models.listed_name(facts.model))
     if status == 404 and is_listed and not facts.needs_store and _LOST_MODEL.search(body, 0, ERROR_BYTES):
         failure = Failure.UNAVAILABLE
     elif status == 403 and b"--enable-scale-out" in body:  # a route that vLLM disables by default

@@ -65,9 +65,9 @@ class AttemptLoop:
         if not self.job.attempt.is_about_request:
             for attempt in self.job.attempts:
                 if isinstance(attempt.executor, int) and (attempt.is_aborted or attempt.status in (401, 500)):
-                    self.pool.engine_at(attempt).doubt()
+                    self.pool.engine_at(attempt).canaries.doubt()
                 if isinstance(attempt.executor, int) and attempt.status == 401:
-                    self.pool.engine_at(attempt).recheck_api(was_denied=True)
+                    self.pool.engine_at(attempt).api.recheck(was_denied=True)
 
     async def _judge_final_error(self, attempt: Attempt) -> None:
         """Find out whether the request is to blame for an own engine's 500, since that is no miss."""

@@ -138,7 +138,7 @@ class EngineController:
     @property
     def _is_busy(self) -> bool:
         """Also with what does not pass the scheduler, such as an audit."""
-        return bool(self.monitor.in_flight or self.provider.load.running)
+        return bool(self.monitor.traffic.in_flight or self.provider.load.running)
 
     @property
     def _is_at_rest(self) -> bool:
@@ -427,7 +427,7 @@ class EngineController:
             dispatch(on.EngineStarted(index))
         elif not is_serving and is_expected and provider.node.power != power.STARTING:
             dispatch(on.EngineStarting(index))
-        takes_requests = not self.monitor.setup_fault if is_serving else is_expected
+        takes_requests = not self.monitor.api.fault if is_serving else is_expected
         if provider.answers != takes_requests:
             dispatch(on.EngineDown(index) if provider.answers else on.EngineUp(index))
         is_late = self.observed is STARTING and (self._elapsed_s > self._overdue_s or self._failed_starts or self._action_error)
@@ -480,7 +480,7 @@ class EngineController:
         if old is new or (must_stop_first and self.observed is not STOPPED) or self._needs_old_settings_to_start:
             return
         if self._is_outdated and self.observed is STOPPED:
-            self.monitor.models, self.start_s = {}, 0.0
+            self.monitor.models.entries, self.start_s = {}, 0.0
         self.driver.settings = replace(self.driver.settings, engine=new)
         self.monitor.configure(self.driver.settings)
         with suppress(UserError):  # the reload has checked the file, which may have gone while the engine drained

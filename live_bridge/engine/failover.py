@@ -42,7 +42,7 @@ def _recent_faults(engine: EngineMonitor) -> list[EngineFault]:
 
 def _faults_for(job: InFlightRequest, engine: EngineMonitor) -> list[EngineFault]:
     """Return the faults that an engine has shown on requests like this one."""
-    faults = [fault for fault in _recent_faults(engine) if fault.model in ("", engine.listed_name(job.facts.model))]
+    faults = [fault for fault in _recent_faults(engine) if fault.model in ("", engine.models.listed_name(job.facts.model))]
     features = features_of(job.path, job.body) if any(fault.features for fault in faults) else frozenset()
     return [fault for fault in faults if fault.features <= features and fault.tokens <= job.facts.context_tokens]
 
@@ -62,9 +62,9 @@ def _proves_fault(job: InFlightRequest, error: Attempt, engine: EngineMonitor, s
         return True
     if server is None or job.facts.needs_store:
         return False
-    is_replica = engine.listed_name(model) or engine.models.keys() == server.models.keys()
-    name = engine.listed_name(model) or next(iter(engine.models), "")
-    return bool(is_replica) and (error.status in NO_ROUTE or engine.context(name) >= server.context(name))
+    is_replica = engine.models.listed_name(model) or engine.models.keys() == server.models.keys()
+    name = engine.models.listed_name(model) or next(iter(engine.models), "")
+    return bool(is_replica) and (error.status in NO_ROUTE or engine.models.context(name) >= server.models.context(name))
 
 
 class Failover:
@@ -102,7 +102,7 @@ class Failover:
         self.metrics.engine_fault(engine.label, error.status)
         fault = next((one for one in _faults_for(job, engine) if one.status == error.status), None)
         if fault is None:
-            fault = EngineFault(error.status, job.path, engine.listed_name(job.facts.model))
+            fault = EngineFault(error.status, job.path, engine.models.listed_name(job.facts.model))
             if error.is_about_request and error.status not in NO_ROUTE:
                 fault.features = features_of(job.path, job.body)
                 fault.tokens = job.facts.context_tokens * 3 // 4

@@ -151,8 +151,8 @@ class ProfileLearner:
 
     async def learn(self) -> None:
         """Compare the requests that have ended since the last time with their forecast, and fit the profile again."""
-        engine = max(self._engines, key=lambda one: one.served[-1].end_s if one.served else -math.inf)
-        ended, now = engine.served, self._runner.clock.now()
+        engine = max(self._engines, key=lambda one: one.traffic.served[-1].end_s if one.traffic.served else -math.inf)
+        ended, now = engine.traffic.served, self._runner.clock.now()
         load = engine.load()
         self._hits.read(load)
         if load and load.waiting > load.blocking:
@@ -178,23 +178,23 @@ class ProfileLearner:
 
     def _rows(self, engine: EngineMonitor, now: float) -> Floats:
         """Return the ended and the running requests, with the cache hits that only the engine's metrics show."""
-        scale = prompt_scale(self._runner.view.engine(engine.index).node) if engine.executions else 1.0
+        scale = prompt_scale(self._runner.view.engine(engine.index).node) if engine.traffic.executions else 1.0
         running: list[Measured] = []
-        for job, one in engine.executions.items():
-            size = round(scale * job.expected_prompt), engine.progress.tokens(job)
-            cached, is_assumed = engine.cached_tokens(job, size[0])
+        for job, one in engine.traffic.executions.items():
+            size = round(scale * job.expected_prompt), engine.traffic.progress.tokens(job)
+            cached, is_assumed = engine.traffic.cached_tokens(job, size[0])
             if (
                 is_assumed and not cached and not one.start_s <= self._hits.read_s < math.inf
             ):  # neither usage nor metrics have told yet
-                cached = round(engine.hit_share * size[0])
-            served = Measured(one.start_s, now, *size, False, engine.first_token_s(job), cached, is_assumed)
+                cached = round(engine.traffic.hit_share * size[0])
+            served = Measured(one.start_s, now, *size, False, engine.traffic.first_token_s(job), cached, is_assumed)
             running += served.split(job.facts.choices, job.samples)
-        rows = as_rows([*engine.served, *running])
+        rows = as_rows([*engine.traffic.served, *running])
         self._hits.attribute(rows)
         end, prompt, whole, hits, rough = (rows[:, column] for column in (END, PROMPT, WHOLE, CACHED, ROUGH))
         whole[end > self._hits.read_s] = 0.0  # until the next reading
         latest = np.flatnonzero(whole)[-SETTLED:]
-        engine.hit_share = round(float(hits[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
+        engine.traffic.hit_share = round(float(hits[latest].sum() / max(prompt[latest].sum(), 1.0)), 3)
         rough[self._may_have_been_deferred(rows)] = 1.0
         if isinstance(engine, ReplicaMonitor):  # one is often full while the others start, and must not then seem slow
             ahead = np.arange(len(rows)) - np.searchsorted(np.sort(end), rows[:, START], side="right")
@@ -243,9 +243,9 @@ class ProfileLearner:
         """Let a slow engine that gets no work bid at a faster speed for one request: only an answer can show a recovery."""
         if now >= self._trial_until_s:
             self._end_trial()
-        if self._is_on_trial or engine.executions or not self._learns:
+        if self._is_on_trial or engine.traffic.executions or not self._learns:
             return
-        used_s = engine.served[-1].end_s if engine.served else self._slowed_s
+        used_s = engine.traffic.served[-1].end_s if engine.traffic.served else self._slowed_s
         is_promising = bool(self._surprises) and self._surprises[-1].error < _PROMISING and used_s > self._tried_s
         if not (is_promising and engine.is_in_service):
             used_s = max(used_s, self._tried_s)
@@ -267,7 +267,9 @@ class ProfileLearner:
 
     def working_profile(self, since_s: float) -> EngineProfile | None:
         """Return the engine's profile if it has answered since then."""
-        return self._profile if any(one.served and one.served[-1].end_s >= since_s for one in self._engines) else None
+        return (
+            self._profile if any(one.traffic.served and one.traffic.served[-1].end_s >= since_s for one in self._engines) else None
+        )
 
     def _begin_trial(self, profile: EngineProfile, until_s: float) -> None:
         self._is_on_trial = True

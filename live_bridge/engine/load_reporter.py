@@ -119,7 +119,7 @@ class LoadReporter:
         profile, monitor = self._provider.load.profile, self.monitor
         self._kv_blocks = kv_blocks or self._kv_blocks
         blocks = round(self._room * self._kv_blocks)
-        context = min(BLOCK_TOKENS * blocks, max(map(monitor.context, monitor.models), default=0) or BLOCK_TOKENS * blocks)
+        context = min(BLOCK_TOKENS * blocks, max(map(monitor.models.context, monitor.models), default=0) or BLOCK_TOKENS * blocks)
         if (blocks, context) != (profile.kv_blocks, self._provider.context_tokens):
             sizes = {"kv_blocks": blocks, "context_tokens": context, "profile_kv_blocks": int(profile.kv_blocks)}
             LOG.info("the engine's own sizes replace those of engine.profile", extra=sizes)

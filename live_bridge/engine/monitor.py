@@ -1,32 +1,28 @@
 """Monitors an engine: probes whether it serves its models, scrapes its load, and tracks the age of the metrics."""
 
 import asyncio
-import json
 import logging
 import math
 import time
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from live_bridge.clock import Clock
 from live_bridge.config import DNS_PREFIX, NodeSettings
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
-from live_bridge.engine.cache_hits import cached_part
-from live_bridge.engine.progress import StreamProgress
+from live_bridge.engine.api_check import DENIED, ApiCheck
+from live_bridge.engine.canaries import Canaries
+from live_bridge.engine.models import Entries, Models
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.shared_probe import PROBE_GAP_S, SharedProbe
-from live_bridge.engine.speed import Measured
+from live_bridge.engine.traffic import Traffic
 from live_bridge.errors import UserError
-from live_bridge.execution.aborts import has_aborted_choice, is_drain_error
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, PROXY_STATUSES, REJECTED, is_proxy_error
-from live_bridge.execution.canary import short_canary
+from live_bridge.execution.attempt import PROXY_STATUSES, is_proxy_error
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import EMBEDDINGS, PATHS, READING, ROUTES, TOKENIZING, with_fields
+from live_bridge.execution.request import ROUTES, TOKENIZING
 from live_bridge.http.client import HttpClient
 from live_bridge.http.connecting import AddressGuard
 from live_bridge.http.types import JSON, ConnectFailed, EventCounter, Headers
@@ -39,8 +35,6 @@ ANSWER_BYTES = 16 * 2**20
 """Maximum size of a metrics page."""
 STEP_S = 60.0
 """Market seconds that one step of an engine can take, on a CPU and with a long prompt."""
-_REMEMBERED = 2048
-"""Latest requests from which an engine's speed is learned."""
 HEALTH_S = 30.0
 """Market seconds between health checks of an engine with valid metrics and no failures. SGLang generates a token for each."""
 AVOID_S = 10.0
@@ -49,37 +43,6 @@ MODELS_S = 3.0
 """Time limit (wall clock) for the list of models: users wait for it."""
 REACH_S = 1.0
 """Time limit (wall clock) for the question whether a proxy reaches its engine: a retry waits for it."""
-DOUBT_S = 60.0
-"""Wall-clock seconds for which a failed request can keep an engine unready. Only users can show that its canaries are wrong."""
-_MAX_CANARIES = 32
-DENIED = 401, 403
-_NO_SUCH_ROUTE = 404, 405, 501
-_USUAL_ROUTES = "/v1/chat/completions", "/v1/completions", EMBEDDINGS, "/v1/rerank", "/v1/audio/transcriptions"
-"""All under /v1, since vLLM's key leaves routes such as /rerank open."""
-NO_KEY = "wants an API key, and the node has none for it; set engine.api_key_file, and reload"
-WRONG_KEY = "refuses the node's API key; put the engine's key into engine.api_key_file, and reload"
-NO_API = "has no OpenAI-compatible API at engine.url; check its port, and that its path ends at or before /v1"
-
-
-class Execution:
-    """The task that waits for an engine's answer, and can be called back. asyncio.timeout costs several times as much."""
-
-    __slots__ = ("_is_recalled", "_task", "start_s")
-    start_s: float
-
-    def __init__(self) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        self._task, self._is_recalled = task, False
-
-    def recall(self) -> None:
-        """Cancel the wait; for other tasks."""
-        if not self._is_recalled:
-            self._is_recalled = self._task.cancel()
-
-    def was_recalled(self) -> bool:
-        """Return whether `recall` alone has cancelled the task, which may then go on."""
-        return self._is_recalled and self._task.uncancel() == 0
 
 
 @dataclass
@@ -134,22 +97,16 @@ class EngineMonitor:
         self.settings: NodeSettings | None = None
         """Those of a node with this one as `engine`."""
         self.in_service: Callable[[], bool] = lambda: True
-        self.models: dict[str, dict[str, Any]] = {}
-        """Its latest entries of GET /v1/models by name."""
-        self.aliases: dict[str, str] = {}
-        """Further names of its models, each with the name that the engine gets instead."""
+        self.models = Models()
+        self.traffic = Traffic(clock, lambda: self.adapter, lambda: self.shared_cache_tokens)
+        self.canaries = Canaries(self.models)
+        self.api = ApiCheck(clock, max_age_s)
         self.serves, self.probed_s = False, -math.inf
         """The result of the latest probe, and when that began."""
         self.is_absent = False
         """Whether that probe found no engine at the address, not even one that is busy or loading."""
         self.is_silent = False
         """Whether it got a connection, but no answer. That says nothing about the engine's state."""
-        self.is_draining = False
-        """Whether it refuses new requests because it is shutting down. It still passes probes, and finishes running requests."""
-        self.fails_canary = False
-        """Whether it passes probes, but fails a trivial request of each kind that it has served."""
-        self.setup_fault = ""
-        """Why it takes no request, although it passes probes: NO_KEY, WRONG_KEY or NO_API. It names no address."""
         self.lists_no_model = False
         """Whether the latest probe has found a server that is no engine."""
         self.was_asleep = False
@@ -158,21 +115,10 @@ class EngineMonitor:
         """When it last passed a probe or sent a token."""
         self.stores, self.stores_until_s = False, -math.inf
         """Whether it stores responses, and until when that is believed, on the monotonic clock."""
-        self.in_flight = 0
-        """Requests of this node that the engine is executing."""
-        self.requests = 0
-        """Requests of this node that were sent to it."""
-        self.executions: dict[InFlightRequest, Execution] = {}
-        """Requests that it is executing, and their tasks."""
-        self.served: deque[Measured] = deque(maxlen=_REMEMBERED)
-        self.hit_share = 0.0
-        """Share of its latest prompts' tokens that were cached."""
-        self._reports_hits = False  # its `usage` has shown one, so a 0 there is no placeholder
         self.omits_finish_reasons = False
         """Whether its latest complete stream had none."""
         self.on_request: Callable[[], None] = lambda: None
         self.faults: list[EngineFault] = []
-        self.progress = StreamProgress()
         self._use(ADAPTERS[kind])
         self._detects = self._is_unknown = kind == "auto"
         self._error: str | None = None
@@ -181,26 +127,18 @@ class EngineMonitor:
         self.headers, self._count = headers, count
         self._load: EngineLoad | None = None
         self._moved_s = -math.inf  # when its token count last changed
-        self._streamed = 0  # tokens in the answers under way
         self._failed_s = -math.inf
         self._health_status, self._health_asked_s = 200, clock.now()
         self._is_gone = False  # for certain, and not only silent
         self._has_proxy = False  # one has answered in its place
         self._was_alive = True  # as last logged
         self._logged_fault = ""
-        self._checked_headers: Headers | None = None  # with which its API was last checked; None = a check is due
-        self._checked_s = -math.inf
-        self._was_denied = False  # on another page than the list of models
         self._wake = asyncio.Event()
         self._woken_s = -math.inf  # by a failure, on the monotonic clock
-        self._canaries: dict[tuple[str, str, bool], bytes] = {}  # by path, model and `stream` of served requests; latest last
-        self._drain_canary = ("", b"")  # path and body; each probe sends it while the engine drains
-        self._doubted_until_s = -math.inf  # on the monotonic clock
         self.shared_poll = SharedProbe(lambda: self.poll())  # noqa: PLW0108 - `poll` may be replaced
         """As `poll`, for requests that have failed."""
         self.is_cut_off = SharedProbe(self._is_cut_off)
         """Returns whether no engine is at the address, or behind the proxy there."""
-        self._reserved_tokens, self._turn, self._freed = 0, asyncio.Lock(), asyncio.Event()
         self.turned: Callable[[], None] = lambda: None
         """Called when the engine stops answering."""
         self.on_failure: Callable[[], None] = lambda: None
@@ -212,7 +150,7 @@ class EngineMonitor:
         if root != self.root and settings.engine.kind != "fake":
             self.root, self._is_unknown = root, self._detects
             self.guard = AddressGuard(self._has_fallen_silent)
-            self.recheck_api()
+            self.api.recheck()
             self._use(self.adapter)
 
     @property
@@ -232,10 +170,6 @@ class EngineMonitor:
     def endpoint(self) -> str:
         """What tells a replica from the others that have had its index; empty for any other engine."""
         return "" if self.replica_set is None else f"{self.root} at {self.address}"
-
-    def listed_name(self, model: str) -> str:
-        """Return the engine's name for a model or an alias; empty if it has none."""
-        return model if model in self.models else self.aliases.get(model, "")
 
     @property
     def is_in_service(self) -> bool:
@@ -269,31 +203,14 @@ class EngineMonitor:
         with suppress(OSError, ValueError, KeyError, TypeError):
             status, body = await self.ask(self.root + self.adapter.models_path, MODELS_S, headers)
             if status == 200:
-                self.models = self.adapter.models(body)
+                self.models.entries = self.adapter.models(body)
 
-    def offered_models(self) -> dict[str, dict[str, Any]]:
-        """Return `models`, and an entry for each alias of its settings."""
-        named = self.settings.engine.aliases if self.settings else []
-        named = [*named, *(f"{alias}:{lora}" for alias in named for lora in self.models)]
-        entries = {alias: self.models.get(self.aliases[alias], {"object": "model"}) for alias in named if alias in self.aliases}
-        return self.models | {alias: entry | {"id": alias} for alias, entry in entries.items()}
-
-    def context(self, model: str) -> int:
-        """Return the context length of one of its models in tokens; 0 = unknown."""
-        length = self.models.get(self.aliases.get(model, model), {}).get("max_model_len")
-        return length if isinstance(length, int) else 0
+    def offered_models(self) -> Entries:
+        """Return its models, and an entry for each alias of its settings."""
+        return self.models.with_aliases(self.settings.engine.aliases if self.settings else [])
 
     def note_attempt(self, job: InFlightRequest) -> None:
         """Called before it gets a request."""
-
-    @contextmanager
-    def in_use(self) -> Iterator[None]:
-        """Count a request that the scheduler does not know: the engine is not stopped under it."""
-        self.in_flight += 1
-        try:
-            yield
-        finally:
-            self.in_flight -= 1
 
     def load(self) -> EngineLoad | None:
         """Return the latest load; None when it is missing or stale: then only own requests in flight count."""
@@ -307,20 +224,6 @@ class EngineMonitor:
         load = self._load
         return BLOCK_TOKENS * (load.kv_blocks or 0) if load and load.fails_when_full else 0
 
-    @asynccontextmanager
-    async def room_for(self, tokens: int) -> AsyncIterator[None]:
-        """Reserve a part of such a cache, in the order of arrival. What is larger than the cache runs alone."""
-        async with self._turn:
-            while self._reserved_tokens and self._reserved_tokens + tokens > self.shared_cache_tokens:
-                self._freed.clear()
-                await self._freed.wait()
-        self._reserved_tokens += tokens
-        try:
-            yield
-        finally:
-            self._reserved_tokens -= tokens
-            self._freed.set()
-
     @property
     def age_s(self) -> float:
         """Return the market s since the latest load; infinite before the first."""
@@ -329,162 +232,43 @@ class EngineMonitor:
     @property
     def alive(self) -> bool:
         """Return whether the engine has served of late, with or without valid metrics: one slow probe does not count."""
-        return not (self._is_gone or self.is_draining) and self._clock.now() - self.answered_s <= self.stale_s
+        return not (self._is_gone or self.canaries.is_draining) and self._clock.now() - self.answered_s <= self.stale_s
 
     @property
     def is_ready(self) -> bool:
         """Whether a balancer should send requests for it. Those that come nonetheless still try an engine that is alive."""
-        return self.alive and not self.setup_fault and not (self.fails_canary and self._is_doubted)
-
-    @property
-    def _is_doubted(self) -> bool:
-        return time.monotonic() < self._doubted_until_s
+        return self.alive and not self.api.fault and not (self.canaries.have_failed and self.canaries.is_in_doubt)
 
     @property
     def may_finish(self) -> bool:
         """Whether its running requests may still be answered: a proxy at its limit, or a draining engine, refuses only new ones."""
-        return self.alive or ((self._has_proxy or self.is_draining) and self._clock.now() - self.answered_s <= self.stale_s)
+        return self.alive or (
+            (self._has_proxy or self.canaries.is_draining) and self._clock.now() - self.answered_s <= self.stale_s
+        )
 
     def heard(self) -> None:
         """Record that the engine has just sent tokens, so it is up, even without metrics."""
         self.answered_s = self._clock.now()
 
-    def has_spoken(self) -> bool:
-        """Return whether answers of the engine have grown or ended since the last call: a busy one may neglect its monitor."""
-        before, self._streamed = self._streamed, sum(job.tokens for job in self.executions)
-        return before != self._streamed
-
-    def first_token_s(self, job: InFlightRequest) -> float:
-        """Return when the engine generated the first token of a stream, which may be long before its first output; 0 = unknown."""
-        if job.attempt.role_s and self.adapter.role_follows_prefill:
-            return job.attempt.role_s
-        return job.first_s if job.is_answered and not job.may_hide_tokens else 0.0
-
-    def cached_tokens(self, job: InFlightRequest, prompt_tokens: int) -> tuple[int, bool]:
-        """Return the cached tokens of a prompt, and whether they are only assumed."""
-        reported = job.attempt.reported_cached
-        if reported or (reported == 0 and self._reports_hits):
-            return reported, False
-        return cached_part(job, prompt_tokens), True
-
     def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
-        """Remember the time and size of an attempt that has just ended. `start_s` is when it was sent, if not at its beginning."""
-        attempt, facts, now = job.attempt, job.facts, self._clock.now()
-        if attempt.outcome in (REJECTED, FAILED_BEFORE_OUTPUT) or job.path not in ROUTES or job.path in TOKENIZING:
-            return
-        if start_s is None:
-            start_s = now - (time.monotonic() - attempt.started_s) * self._clock.time_scale
-        if attempt.reported_cached:
-            self._reports_hits = True
-        prompt = attempt.prompt_tokens or job.expected_prompt
-        output, is_exact = self._output_tokens(job)
-        is_whole = attempt.is_served or (attempt.outcome == CANCELLED and output > 0)
-        served = Measured(
-            start_s, now, prompt, output, is_whole, self.first_token_s(job), *self.cached_tokens(job, prompt), not is_exact
-        )
-        self.served.extend(served.split(facts.choices, job.samples))
-        if attempt.is_served and facts.choices == 1:
-            self.progress.learn(job)
-        if attempt.is_served:
-            self._end_doubt()
-            kind = job.path, self.aliases.get(facts.model, facts.model), facts.stream
-            self._canaries[kind] = self._canaries.pop(kind, b"") or self._canary_like(job)
-            if len(self._canaries) > _MAX_CANARIES:
-                del self._canaries[next(iter(self._canaries))]
-
-    def _canary_like(self, job: InFlightRequest) -> bytes:
-        fields = [b'"stream":true'] if job.facts.stream else []
-        if name := self.aliases.get(job.facts.model):
-            fields.append(b'"model":' + json.dumps(name).encode())
-        return with_fields(short_canary(job), *fields)
-
-    def _base_models(self, names: Iterable[str]) -> set[str]:
-        """Return the weights behind these names, without adapters. vLLM lists all names of a model with the same `root`."""
-        entries = {name: self.models[name] for name in names if name in self.models}
-        return {str(entry.get("root") or name) for name, entry in entries.items() if not entry.get("parent")}
-
-    @property
-    def _may_drain(self) -> bool:
-        """A server with several models is a gateway, which passes on the shutdown of a single backend."""
-        return len(self._base_models(self.models)) <= 1
-
-    def note_draining(self, job: InFlightRequest) -> bool:
-        """Take the engine out of use, since it has refused a request with the error of a shutdown. Return False for a gateway."""
-        if not self._may_drain:
-            return False
-        canaries = [(path, body) for (path, _, _), body in reversed(self._canaries.items()) if path in PATHS]
-        if job.path in PATHS or (job.path in ROUTES and not canaries):
-            canaries = [(job.path, self._canary_like(job))]
-        if canaries:
-            self.is_draining = True
-            self._drain_canary = canaries[0]
-        return True
-
-    def doubt(self) -> None:
-        """Let the next probes find out whether the engine serves anybody: it has failed a request that nobody has served.
-
-        A model that has had no request counts as working, since a canary could load it, or use the wrong route.
-        """
-        has_served_all = self._base_models(model for _, model, _ in self._canaries) == self._base_models(self.models)
-        if has_served_all and any(path in PATHS for path, _, _ in self._canaries):  # a canary may not suit other routes
-            self.fails_canary = self.fails_canary and self._is_doubted
-            self._doubted_until_s = time.monotonic() + DOUBT_S
-
-    def _end_doubt(self) -> None:
-        self.fails_canary = False
-        self._doubted_until_s = -math.inf
+        """Remember an attempt that has just ended. `start_s` is when it was sent, if not at its beginning."""
+        if job.path in ROUTES and job.path not in TOKENIZING:
+            self.traffic.record(job, start_s)
+            if job.attempt.is_served:
+                self.canaries.note_served(job)
 
     async def _send_canaries(self) -> None:
-        """Stop at the first that does not fail. An engine that drains or is broken fails at once, so a slow one is serving."""
         self.heard()
-        if self.is_draining or self.fails_canary:  # behind a Service, only a new connection leads to another pod
+        if self.canaries.is_draining or self.canaries.have_failed:  # behind a Service, only a new connection leads to another pod
             self._client.retire(self.root, self.address)
-        served = [(path, body) for (path, _, _), body in reversed(self._canaries.items())]
-        try:
-            async with asyncio.timeout(self._clock.to_wall_seconds(self._patience_s)):
-                for path, body in [self._drain_canary] if self.is_draining else served:
-                    if not await self._is_canary_failed(path, body):
-                        self._end_doubt()
-                        return
-                    if self.is_draining:
-                        return
-            self.fails_canary = True
-        except TimeoutError:
-            self.is_draining = False
-            self._end_doubt()
-
-    async def _is_canary_failed(self, path: str, body: bytes) -> bool:
-        """Also update `is_draining` and `error`."""
-        status, answer = await self.ask(self.root + path, body=body)
-        is_aborted, is_refused = has_aborted_choice(path, answer), is_drain_error(status, answer)
-        self.is_draining = self._may_drain and (is_refused or (self.is_draining and is_aborted))
-        if self.is_draining:
-            self._drain_canary = path, body
-            self.error = f"{self.root}: the engine is shutting down, and takes no new requests"
-        elif is_aborted or is_refused or status == 500 or (status == 401 and self.headers):
-            what = "aborts" if is_aborted else f"answers {status} to"
-            self.error = f"{self.root}{path}: {what} a request for one token; the engine's own log says why"
-        else:
-            return False
-        return True
-
-    def _output_tokens(self, job: InFlightRequest) -> tuple[int, bool]:
-        """Return the tokens of an answer, and whether they tell its steps exactly. Reading a prompt takes one step."""
-        attempt = job.attempt
-        if not attempt.is_served:
-            return (self.progress.tokens(job) if job.facts.stream else attempt.tokens), False
-        if attempt.tokens:  # several choices take as long as the longest, which is known only if all have reached the limit
-            return attempt.tokens, job.facts.choices == 1 or (job.has_limit and attempt.tokens >= job.facts.most)
-        if job.facts.needs_store:  # it may run in the background
-            return 0, False
-        if job.path == EMBEDDINGS or job.path in READING or (attempt.prompt_tokens and not attempt.text_tokens):
-            return job.facts.choices, attempt.prompt_tokens > 0
-        return attempt.text_tokens, False
+        timeout_s = self._clock.to_wall_seconds(self._patience_s)
+        if failure := await self.canaries.send(self._ask_path, timeout_s, has_key=bool(self.headers)):
+            self.error = self.root + failure
 
     def is_at_work(self) -> bool:
         """Return whether its recent metrics show requests, and tokens for them: it may write a tool call, or think, in silence."""
         if self.adapter.load_path is None:  # without metrics: while it answers others, a request may wait in its queue
-            return any(one.is_whole and self._clock.now() - one.end_s <= STEP_S for one in reversed(self.served))
+            return any(one.is_whole and self._clock.now() - one.end_s <= STEP_S for one in reversed(self.traffic.served))
         load = self.load()
         return load is not None and load.running > 0 and (load.tokens is None or self._clock.now() - self._moved_s <= STEP_S)
 
@@ -529,9 +313,9 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
-            if serves and not self.is_draining:
+            if serves and not self.canaries.is_draining:
                 await self._check_api()
-            if serves and not self.setup_fault and (self.is_draining or self._is_doubted):
+            if serves and not self.api.fault and (self.canaries.is_draining or self.canaries.is_in_doubt):
                 await self._send_canaries()
         except ConnectFailed as error:
             self._failed("unreachable", str(error))
@@ -549,58 +333,25 @@ class EngineMonitor:
             self._is_gone = self.lists_no_model = False
             self.heard()
         elif serves is False and not has_timed_out:  # one lost packet must not take an engine out of use
-            self.is_draining = False
-            self._end_doubt()
+            self.canaries.reset()
             self.gone()
 
-    def recheck_api(self, *, was_denied: bool = False) -> None:
-        """Let the next probe check the API. `was_denied` is a reason not to rely on the list of models, which may be open."""
-        self._checked_headers = None
-        self._was_denied |= was_denied
-
     async def _check_api(self) -> None:
-        """Update `setup_fault`. /health and /metrics say nothing about that: vLLM's key guards neither."""
-        headers, former = self.headers, self.setup_fault
-        if headers != self._checked_headers or (former and self._clock.now() - self._checked_s >= self.stale_s):
-            with suppress(OSError):  # the next probe tries again
-                self.setup_fault = await self._find_setup_fault()
-                self._checked_headers, self._checked_s = headers, self._clock.now()
-        if self.setup_fault:
-            self.error = f"{self.root} {self.setup_fault}"
+        former = self.api.fault
+        await self.api.update(self._ask_path, self.adapter.models_path, self.headers)
+        if self.api.fault:
+            self.error = f"{self.root} {self.api.fault}"
         elif former:
             self.error = None
             await self.read_models()
-
-    async def _find_setup_fault(self) -> str:
-        """A server may hide its models, and still serve. So empty requests decide, which it refuses without any work."""
-        status, _ = await self.ask(self.root + self.adapter.models_path)
-        if status in (*DENIED, *_NO_SUCH_ROUTE):
-            self._was_denied = False
-        elif not self._was_denied:
-            return ""
-        statuses = set()
-        for path in _USUAL_ROUTES:
-            status, _ = await self.ask(self.root + path, body=b"{}")
-            if status not in (*DENIED, *_NO_SUCH_ROUTE):
-                self._was_denied = False
-                return ""
-            statuses.add(status)
-        if not statuses.isdisjoint(DENIED):
-            return self.key_fault
-        return "" if self._was_denied else NO_API
-
-    @property
-    def key_fault(self) -> str:
-        """What it means if the engine answers 401."""
-        return WRONG_KEY if self.headers else NO_KEY
 
     def _has_fallen_silent(self) -> bool:
         return self._clock.now() - self.answered_s > self.stale_s
 
     def _log_change(self) -> None:
-        alive = self.alive and not self.setup_fault
-        if (alive, self.setup_fault) != (self._was_alive, self._logged_fault) and self.is_in_service:
-            self._was_alive, self._logged_fault = alive, self.setup_fault
+        alive = self.alive and not self.api.fault
+        if (alive, self.api.fault) != (self._was_alive, self._logged_fault) and self.is_in_service:
+            self._was_alive, self._logged_fault = alive, self.api.fault
             level, what = (logging.INFO, "the engine answers") if alive else (logging.WARNING, "waiting for the engine")
             LOG.log(level, what, extra={"engine": self.root, "kind": self.adapter.kind, "reason": None if alive else self.error})
 
@@ -622,7 +373,7 @@ class EngineMonitor:
                 status, body = await self.ask(self.url)
                 if status == 200:
                     return None if await self._is_unhealthy(asked_s) else self._note_load(body, asked_s)
-                self._was_denied |= status in DENIED  # llama.cpp's key guards the metrics, but not the models
+                self.api.was_denied |= status in DENIED  # llama.cpp's key guards the metrics, but not the models
                 self._failed("status", f"{self.url}: answers {status}, must answer 200; does the engine export metrics?")
         except ConnectFailed:
             raise
@@ -712,7 +463,7 @@ class EngineMonitor:
     def _is_idle(self) -> bool:
         """Whether reading the load would only keep the engine from sleeping."""
         was_idle = self._load is not None and not self._load.running
-        return self.adapter.load_wakes and was_idle and not self.in_flight and not self._is_gone
+        return self.adapter.load_wakes and was_idle and not self.traffic.in_flight and not self._is_gone
 
     @property
     def _patience_s(self) -> float:
@@ -741,12 +492,15 @@ class EngineMonitor:
             ) as reply:
                 return reply.status, await reply.body(ANSWER_BYTES)
 
+    async def _ask_path(self, path: str, body: bytes) -> tuple[int, bytes]:
+        return await self.ask(self.root + path, body=body)
+
     def gone(self) -> None:
         """Record that no engine is at the address, until a probe finds one."""
         self._is_unknown = self._detects  # another engine may come up there
-        self._reports_hits = False
-        self.setup_fault = ""
-        self.recheck_api()
+        self.traffic.reports_hits = False
+        self.api.fault = ""
+        self.api.recheck()
         if not self._is_gone:
             self._is_gone = True
             self.turned()
@@ -760,7 +514,7 @@ class EngineMonitor:
         return self._note_asleep() if load.asleep else self._note_ok()
 
     def _note_ok(self) -> bool:
-        if not self.setup_fault:
+        if not self.api.fault:
             self.error = None
         self._count("ok")
         return True

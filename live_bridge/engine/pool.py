@@ -7,7 +7,8 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 
 from live_bridge.engine.adapters import Adapter
-from live_bridge.engine.monitor import DENIED, NO_API, EngineMonitor
+from live_bridge.engine.api_check import DENIED, NO_API
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.execution.health import Health
 from live_bridge.execution.job import InFlightRequest
@@ -18,7 +19,7 @@ _RESPONSE_ID = re.compile(rb'"id"\s*:\s*"([\w-]{1,200})"')
 
 
 def _is_usable(engine: EngineMonitor) -> bool:
-    return engine.is_in_service and engine.alive and not engine.setup_fault
+    return engine.is_in_service and engine.alive and not engine.api.fault
 
 
 class EnginePool:
@@ -64,7 +65,7 @@ class EnginePool:
         return self.first.adapter
 
     def lists(self, model: str) -> bool:
-        return any(model in engine.models or model in engine.aliases for engine in self.listed)
+        return any(model in engine.models or model in engine.models.aliases for engine in self.listed)
 
     @property
     def takes_other_names(self) -> bool:
@@ -77,17 +78,17 @@ class EnginePool:
         owners, errors = {model: engine for engine in self.listed for model in engine.models}, []
         for engine in self.listed:
             untagged = {model.removesuffix(":latest"): model for model in engine.models}
-            engine.aliases = {name: model for name, model in untagged.items() if name not in owners}
+            engine.models.aliases = {name: model for name, model in untagged.items() if name not in owners}
             is_ambiguous = len(engine.models) > 1 and engine.adapter.takes_other_names
             for alias in engine.settings.engine.aliases if engine.settings and engine.models else ():
                 if alias not in owners:
-                    engine.aliases.setdefault(alias, alias if is_ambiguous else next(iter(engine.models)))
+                    engine.models.aliases.setdefault(alias, alias if is_ambiguous else next(iter(engine.models)))
                 elif alias not in engine.models:
                     rule = f"aliases must not name a model of another engine, got {alias!r}, which {owners[alias].label} lists"
                     errors.append(f"engine {engine.label}: {rule}; remove the alias")
-            engine.aliases |= {  # SGLang's BASE:ADAPTER
+            engine.models.aliases |= {  # SGLang's BASE:ADAPTER
                 f"{alias}:{lora}": f"{base}:{lora}"
-                for alias, base in engine.aliases.items()
+                for alias, base in engine.models.aliases.items()
                 for lora in engine.models
                 if f"{base}:{lora}" in engine.models and f"{alias}:{lora}" not in owners
             }
@@ -101,9 +102,9 @@ class EnginePool:
         if len(self.monitors) == 1:
             return ()
         fits = {
-            engine.index: min(engine.context(model) or context_tokens, context_tokens)
+            engine.index: min(engine.models.context(model) or context_tokens, context_tokens)
             for engine in self.listed
-            if model in engine.models or model in engine.aliases
+            if model in engine.models or model in engine.models.aliases
         }
         if not fits:
             return tuple(engine.index for engine in self.listed if model and not engine.models)
@@ -113,7 +114,7 @@ class EnginePool:
     def pick(self, *, model: str = "") -> EngineMonitor:
         """Return the idlest engine with a model, for what needs no scheduler: a page, or a question of the node itself."""
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
-        return min(able, key=lambda engine: (not _is_usable(engine), engine.is_suspect, engine.in_flight))
+        return min(able, key=lambda engine: (not _is_usable(engine), engine.is_suspect, engine.traffic.in_flight))
 
     def engine_of(self, job: InFlightRequest) -> EngineMonitor:
         return self.monitors[job.engine]
@@ -137,7 +138,7 @@ class EnginePool:
         if attempt.failure is None:
             return
         if attempt.status in DENIED:
-            engine.recheck_api()
+            engine.api.recheck()
         if attempt.failure is Failure.UNREACHABLE:
             attempt.is_alive = False
             self.drop(engine)
@@ -173,8 +174,8 @@ class EnginePool:
         """
         elsewhere = elsewhere or self.healthy
         for engine in (*self.monitors, *self.unassigned):
-            has_spoken = engine.has_spoken()
-            for job, execution in () if engine.may_finish or has_spoken else engine.executions.items():
+            has_spoken = engine.traffic.has_spoken()
+            for job, execution in () if engine.may_finish or has_spoken else engine.traffic.executions.items():
                 if not job.is_answered and (elsewhere or job.sink is None):  # a peer's: the peer finds somebody
                     execution.recall()
 
@@ -196,7 +197,7 @@ class EnginePool:
     def setup_faults(self, indices: Sequence[int]) -> list[str]:
         """Tell a client what keeps these engines, or else all, from serving until their operator acts."""
         engines = [engine for engine in self.listed if engine.is_in_service and (not indices or engine.index in indices)]
-        faults = (engine.setup_fault or (NO_API if engine.lists_no_model else "") for engine in engines)
+        faults = (engine.api.fault or (NO_API if engine.lists_no_model else "") for engine in engines)
         return [f"an engine of this node {fault}" for fault in dict.fromkeys(faults) if fault]
 
     def when_down(self, call: Callable[[], None]) -> None:

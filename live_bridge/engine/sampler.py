@@ -34,7 +34,7 @@ class ProgressSampler:
 
     def sample(self, now: float) -> EngineProgress:
         """Plain streams show the pace soonest. The engine's counter comes next: other streams show only a part of their tokens."""
-        jobs = list(self.monitor.executions)
+        jobs = list(self.monitor.traffic.executions)
         streams = [job for job in jobs if job.facts.stream]
         self._read_counter()
         gains = self._gains(streams, now)
@@ -57,7 +57,7 @@ class ProgressSampler:
         return EngineProgress(self.monitor.index, tokens, jobs[last].id if read else "", tiers, overtaken)
 
     def scrape_if_silent(self, now: float) -> None:
-        if all(job.first_s < now - _SCRAPE_S for job in self.monitor.executions):
+        if all(job.first_s < now - _SCRAPE_S for job in self.monitor.traffic.executions):
             self._scrape()
 
     def refresh_counter(self) -> None:
@@ -76,9 +76,9 @@ class ProgressSampler:
             if not job.is_answered or job.attempt.is_complete:
                 continue
             before = self._seen.get(job.id) or _Seen(job.tokens, now, is_flowing=False)
-            scale = self.monitor.progress.tokens_per_count(job)
+            scale = self.monitor.traffic.progress.tokens_per_count(job)
             changed_s = before.changed_s if job.tokens == before.tokens else now
-            is_flowing = now - changed_s < _PAUSE_S + _PAUSE_PER_TOKEN_S * self.monitor.progress.tokens_per_event(job)
+            is_flowing = now - changed_s < _PAUSE_S + _PAUSE_PER_TOKEN_S * self.monitor.traffic.progress.tokens_per_event(job)
             seen[job.id] = _Seen(job.tokens, changed_s, is_flowing)
             if is_flowing and before.is_flowing:
                 gains[job] = max(job.tokens - before.tokens, 0) * scale / _open_sequences(job)
@@ -97,12 +97,12 @@ class ProgressSampler:
 
     def _read_prompts(self, jobs: list[InFlightRequest], now: float) -> set[InFlightRequest]:
         """Return the requests that have a token, those that were ahead of them, and those that are not known to wait."""
-        executions, load = self.monitor.executions, self.monitor.load()
+        executions, load = self.monitor.traffic.executions, self.monitor.load()
         read: set[InFlightRequest] = set()
         least_urgent = -1  # among the later requests that have been read
         for job in reversed(jobs):
             is_assumed = load is None and (not job.facts.stream or executions[job].start_s < now - _SILENT_S)
-            if self._priority(job) <= least_urgent or is_assumed or job.is_answered or self.monitor.first_token_s(job):
+            if self._priority(job) <= least_urgent or is_assumed or job.is_answered or self.monitor.traffic.first_token_s(job):
                 read.add(job)
                 least_urgent = max(least_urgent, self._priority(job))
         if load is not None:

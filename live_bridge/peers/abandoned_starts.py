@@ -18,7 +18,9 @@ class _Start(NamedTuple):
 
     def counts(self, now: float) -> bool:
         """A start was not in vain if the engine has answered since, as when its client asks again."""
-        has_answered = any((one.is_whole or one.output_tokens) and one.end_s > self.abandoned_s for one in self.engine.served)
+        has_answered = any(
+            (one.is_whole or one.output_tokens) and one.end_s > self.abandoned_s for one in self.engine.traffic.served
+        )
         return not has_answered and now - self.abandoned_s < _HOUR_S
 
 

@@ -165,7 +165,7 @@ class QuoteExchange:
         if not self._guesses or self._node.runner.view.open_requests():
             return 0.0
         now = self._node.runner.clock.now()
-        measured = [engine.served for engine in self._engines if engine.served]
+        measured = [engine.traffic.served for engine in self._engines if engine.traffic.served]
         evidence = sum(len(served) * math.exp((served[-1].end_s - now) / EXPERIENCE_S) for served in measured)
         return _OPTIMISM / math.sqrt(1 + evidence)
 

@@ -262,7 +262,7 @@ class Doctor:
         if monitor.alive:
             number = next((number for number, row in rows.items() if row["address"] == monitor.address), 1)
             return await self._describe_engine(settings.replica(number), monitor)
-        if monitor.is_draining or any(row["state"] in ("starting", "stopping") for row in rows.values()):
+        if monitor.canaries.is_draining or any(row["state"] in ("starting", "stopping") for row in rows.values()):
             raise CheckWarning(f"{monitor.error}; it may be starting or stopping")
         raise UserError(str(monitor.error))
 
@@ -317,7 +317,7 @@ class Doctor:
         for entry in self._settings.per_entry():
             settings = entry.replica(1) if entry.engine.is_replica_set else entry
             monitor = monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
-            monitor.settings, monitor.models = settings, state_file.entry(settings.engine).get("models", {})
+            monitor.settings, monitor.models.entries = settings, state_file.entry(settings.engine).get("models", {})
             if settings.engine.kind != "fake":
                 await monitor.read_models()
             monitors.append(monitor)
@@ -350,7 +350,7 @@ class Doctor:
 
     async def _describe_engine(self, settings: NodePlan, monitor: EngineMonitor) -> str:
         """Check an engine that answers."""
-        if monitor.setup_fault:
+        if monitor.api.fault:
             raise UserError(str(monitor.error))
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")

@@ -43,7 +43,7 @@ class ReplicaMonitor(EngineMonitor):
     @property
     def has_ended(self) -> bool:
         """Whether it is known to take no more requests. One that is only silent may be busy."""
-        return not self.is_listed or self._is_gone or self.is_draining
+        return not self.is_listed or self._is_gone or self.canaries.is_draining
 
     @property
     def is_probed(self) -> bool:
@@ -56,20 +56,21 @@ class ReplicaMonitor(EngineMonitor):
 
     def resemble(self, sibling: EngineMonitor) -> None:
         """Assume what the node knows of another replica, until this one has answered for itself."""
-        self.models, self.aliases, self.hit_share = sibling.models, sibling.aliases, sibling.hit_share
+        self.models.entries, self.models.aliases = sibling.models.entries, sibling.models.aliases
+        self.traffic.hit_share = sibling.traffic.hit_share
         self.stores, self.stores_until_s = sibling.stores, sibling.stores_until_s
         if self.address is None:
             self._use(sibling.adapter)
 
     def note_attempt(self, job: InFlightRequest) -> None:
-        self.asked_s[self.listed_name(job.facts.model)] = self._clock.now()
+        self.asked_s[self.models.listed_name(job.facts.model)] = self._clock.now()
         if job.is_pinned and job.path == RESPONSES:
             self.stored_s = self._clock.now()
 
     def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
         super().record_speed(job, start_s)
         if job.attempt.is_aborted and self.address:  # DNS lists a pod for a moment after it has been told to stop
-            self.note_draining(job)
+            self.canaries.note_draining(job)
 
     async def poll(self) -> None:
         if self.address is None:
@@ -149,6 +150,6 @@ class Discovery:
 
     def has_left(self, monitor: ReplicaMonitor) -> bool:
         """Return whether nothing more can come of an address. One of the other IP version is a fallback while none answers."""
-        if monitor.is_listed or monitor.in_flight:
+        if monitor.is_listed or monitor.traffic.in_flight:
             return False
         return monitor.address not in self._addresses or self._is_any_alive(self._addresses)

@@ -18,7 +18,7 @@ def why_needed(replicas: Sequence[ReplicaMonitor], settings: NodeSettings, now: 
     keeps_all = not idle_s if min_running is None else min_running > 0
     for model in dict.fromkeys(model for replica in replicas for model in replica.models):
         is_needed = keeps_all or any(now - one.asked_s[model] < (idle_s or HOUR_S) for one in replicas if model in one.asked_s)
-        contexts = {replica.context(model) if model in replica.models else None for replica in replicas}
+        contexts = {replica.models.context(model) if model in replica.models else None for replica in replicas}
         if is_needed and len(contexts) > 1:
             what = repr(model) if None in contexts else f"the longest context of {model!r}"
             return f"only some replicas have {what}, and a lower number might end those"

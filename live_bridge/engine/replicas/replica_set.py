@@ -146,7 +146,7 @@ class ReplicaSet(Entry):
             self._next_check_s = now + self._check_pause_s
             self._check_pause_s = min(2.0 * self._check_pause_s, MAX_PAUSE_S)
             self._unpaused[0].start_now()
-        models = self.all_slots[0].monitor.models.keys()
+        models = set(self.all_slots[0].monitor.models)
         while self._awaits_first_replica:
             await asyncio.sleep(_PROBE_S)
         if (sibling := self._sibling()) and sibling.models.keys() != models:

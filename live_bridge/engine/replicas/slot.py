@@ -128,7 +128,7 @@ class ReplicaSlot(EngineController):
         former, self.monitor = self.monitor, monitor
         monitor.settings, monitor.headers = former.settings, former.headers
         monitor.in_service, former.in_service = former.in_service, lambda: False
-        monitor.requests = former.requests
+        monitor.traffic.requests = former.traffic.requests
         former.interrupt()
         if self.is_vacant and self._can_start and self.observed in (SERVING, SILENT):  # requests wait for its replacement
             self._started_from = self.observed

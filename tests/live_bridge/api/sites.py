@@ -129,7 +129,7 @@ class Site:
         return [one[2] for one in self.node.completions.sizer.estimator.to_json()[1].values()]
 
     def measurements(self):
-        return sum(len(engine.served) for engine in self.node.engines.monitors)
+        return sum(len(engine.traffic.served) for engine in self.node.engines.monitors)
 
 
 async def until(is_true):

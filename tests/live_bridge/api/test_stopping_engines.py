@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from live_bridge.engine import monitor as monitors
+from live_bridge.engine import canaries
 from live_bridge.engine.shared_probe import SharedProbe
 from live_bridge.execution.aborts import is_drain_error
 from tests.live_bridge.api.sites import CHAT, RERANK, TEXT, buyer_and_seller, site, until
@@ -245,7 +245,7 @@ async def test_failed_canaries_alone_do_not_keep_users_away_for_good(tmp_path):
         await ask(own)
         await own.node.engines.poll()
         assert await readiness(own) == 503
-        own.node.engines.first._doubted_until_s -= monitors.DOUBT_S
+        own.node.engines.first.canaries._doubted_until_s -= canaries.DOUBT_S
         await own.node.engines.poll()
         assert await readiness(own) == 200
 

@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from live_bridge.config import DESCRIPTION_FILE, load_profile
+from live_bridge.engine.api_check import WRONG_KEY
 from live_bridge.engine.description import describe_settings
-from live_bridge.engine.monitor import WRONG_KEY
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.node.command_client import node_url
 from live_bridge.node.deployment.loading import load_deployment

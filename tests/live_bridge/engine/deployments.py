@@ -89,7 +89,7 @@ class NodeOfDeployment(VirtualNode):
         return self.machines["vllm"].get(url.split("/", 3)[3], address)
 
     async def execute(self, monitor, takes_s):
-        with monitor.in_use():
+        with monitor.traffic.in_use():
             await asyncio.sleep(takes_s)
         return monitor.address if self.machines["vllm"].answers(monitor.address) else None
 

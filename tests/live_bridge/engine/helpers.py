@@ -96,7 +96,7 @@ def listing(*entries: dict[str, Any]) -> EnginePool:
         models = entry.pop("models")
         [settings] = node_settings(None, {"engines": [{"name": f"e{number}", "url": "http://engine"} | entry]}).per_engine()
         monitors.append(monitor_of(settings, Mock(), "http://engine", Clock(), Mock()))
-        monitors[-1].settings, monitors[-1].models = settings, {model: {"id": model} for model in models}
+        monitors[-1].settings, monitors[-1].models.entries = settings, {model: {"id": model} for model in models}
     return EnginePool(monitors)
 
 

@@ -147,7 +147,7 @@ class VirtualNode:
     async def execute(self, monitor, takes_s):
         machine = self.machines[monitor.settings.engine.name]
         stops = machine.commands.count("stop")
-        with monitor.in_use():
+        with monitor.traffic.in_use():
             await asyncio.sleep(takes_s)
             while machine.hangs:
                 await asyncio.sleep(1.0)

@@ -128,4 +128,4 @@ async def test_cache_hits_in_usage_are_recorded_for_the_fit(path, whole, events,
         job.sink = None if is_sold else sink
         await EngineClient(client, engines, [], 5.0, 5.0, 5.0).attempt(job, sink, lambda: 1.0)
     server.close()
-    assert [(one.prompt_tokens, one.cached_tokens) for one in engines.first.served] == [(900, 800)]
+    assert [(one.prompt_tokens, one.cached_tokens) for one in engines.first.traffic.served] == [(900, 800)]

@@ -20,5 +20,5 @@ def test_an_alias_stands_for_the_base_at_the_engine_that_has_the_adapter():
     pool = listing({"kind": "sglang", "models": ["base"], "aliases": ["chat"]}, with_adapter)
     assert pool.resolve_aliases() == []
     assert [pool.able(name) for name in ("chat", "base:law", "chat:law")] == [(0, 1), (1,), (1,)]
-    assert pool.monitors[1].listed_name("chat:law") == "base:law"
+    assert pool.monitors[1].models.listed_name("chat:law") == "base:law"
     assert list(pool.monitors[1].offered_models()) == ["base", "law", "base:law", "chat", "chat:law"]

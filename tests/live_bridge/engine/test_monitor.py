@@ -10,6 +10,7 @@ import pytest
 
 from live_bridge.clock import Clock
 from live_bridge.engine import monitor as monitor_module
+from live_bridge.engine.api_check import NO_API, WRONG_KEY
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.speed import Measured
 from live_bridge.http.client import HttpClient
@@ -188,7 +189,7 @@ def test_the_slots_of_llama_server_are_read_only_while_it_works_so_that_it_can_s
         backend.paths.clear()
         await asyncio.sleep(3 * STALE_S)
         assert backend.paths == {"/health"} and monitor.load() is not None
-        with monitor.in_use():
+        with monitor.traffic.in_use():
             await until(lambda: "/slots" in backend.paths)
 
     watched(scenario, "llamacpp")
@@ -344,16 +345,16 @@ def test_an_engine_without_metrics_is_only_asked_whether_it_is_there() -> None:
 @pytest.mark.parametrize(("end_s", "is_whole", "is_at_work"), [(0.0, True, True), (-99.0, True, False), (0.0, False, False)])
 def test_an_engine_without_metrics_is_at_work_while_it_completes_answers(end_s: float, is_whole: bool, is_at_work: bool) -> None:
     monitor = EngineMonitor(HttpClient(), "http://127.0.0.1:1", "openai", Clock(), 1.0, 5.0, [], lambda _: None)
-    monitor.served.append(Measured(-100.0, end_s, 1, 1, is_whole))
+    monitor.traffic.served.append(Measured(-100.0, end_s, 1, 1, is_whole))
     assert monitor.is_at_work() == is_at_work
 
 
 @pytest.mark.parametrize(
     ("metrics", "models", "others", "fault"),
     [
-        pytest.param(200, 401, 401, monitor_module.WRONG_KEY, id="vLLM"),
-        pytest.param(401, 200, 401, monitor_module.WRONG_KEY, id="llama.cpp"),
-        pytest.param(404, 404, 404, monitor_module.NO_API, id="another service"),
+        pytest.param(200, 401, 401, WRONG_KEY, id="vLLM"),
+        pytest.param(401, 200, 401, WRONG_KEY, id="llama.cpp"),
+        pytest.param(404, 404, 404, NO_API, id="another service"),
         pytest.param(200, 403, 400, "", id="hidden models"),
         pytest.param(403, 200, 400, "", id="hidden metrics"),
         pytest.param(200, 404, 422, "", id="no list of models"),
@@ -365,7 +366,7 @@ def test_a_healthy_server_that_takes_no_request_is_not_ready(metrics: int, model
         backend.pages = {"/metrics": (metrics, VLLM.encode()), "/v1/models": (models, MODELS[1])}
         monitor.headers = [(b"authorization", b"Bearer another")]
         await monitor.poll()
-        assert (monitor.alive, monitor.is_ready, monitor.setup_fault) == (True, not fault, fault)
+        assert (monitor.alive, monitor.is_ready, monitor.api.fault) == (True, not fault, fault)
         backend.status, backend.pages = 200, {"/v1/models": MODELS}
         await until(lambda: monitor.is_ready and monitor.error is None)
 

@@ -4,6 +4,7 @@ import pytest
 
 from live_bridge.engine.adapters import ADAPTERS, EngineLoad
 from live_bridge.engine.load_reporter import LoadReporter
+from live_bridge.engine.models import Models
 from live_bridge.engine.queue_watch import QueueWatch
 from live_bridge.scheduler.events import RequestArrived
 from tests.live_bridge.schedulers import PROFILE, context, runner_of, scheduler
@@ -74,7 +75,7 @@ def test_only_a_wait_for_capacity_blocks_new_requests(ranks, waiting, blocking):
     ],
 )
 def test_the_node_holds_no_request_that_would_overtake_the_queue_in_the_engine(rank, settings, is_held):
-    runner, monitor = runner_of(scheduler(peers=())), Mock(index=0, alive=True, models={})
+    runner, monitor = runner_of(scheduler(peers=())), Mock(index=0, alive=True, models=Models())
     runner.view.members = lambda: ["me", "peer"]
     reporter, engine = LoadReporter(runner, monitor, context(settings).settings), runner.scheduler.engine
     for number in range(sum(rank)):

@@ -133,11 +133,11 @@ async def test_a_new_pod_starts_from_the_speed_of_its_siblings(tmp_path):
 async def test_a_wait_in_a_full_replica_teaches_nothing_about_its_speed(tmp_path):
     async with node_of(tmp_path, Deployment(2, max_num_seqs=2)) as node:
         engine = node.fleet.engines[1]  # the first has the profile of the test's scheduler
-        engine.monitor.served.extend(
+        engine.monitor.traffic.served.extend(
             Measured(start_s, end_s, 10, 10, True) for start_s, end_s in [(0.0, 1.0), (0.1, 1.1), (0.2, 2.0)]
         )
         rows = node.fleet._learners[engine]._rows(engine.monitor, 5.0)
-        engine.monitor.served.clear()  # a fit needs a thread, which virtual time lacks
+        engine.monitor.traffic.served.clear()  # a fit needs a thread, which virtual time lacks
     assert rows[:, ROUGH].tolist() == [0.0, 0.0, 1.0]
 
 

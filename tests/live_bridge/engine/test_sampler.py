@@ -31,7 +31,7 @@ def job(name, *, stream=True, path="/v1/completions", fields=None, **state):
 
 def sampler_of(*jobs, load=None, kind="vllm"):
     monitor = EngineMonitor(None, "http://engine", kind, Clock(), 1.0, 5.0, [], lambda _: None)
-    monitor.executions = {one: SimpleNamespace(start_s=0.0) for one in jobs}
+    monitor.traffic.executions = {one: SimpleNamespace(start_s=0.0) for one in jobs}
     monitor.load = lambda: load
     return ProgressSampler(monitor)
 
@@ -137,7 +137,7 @@ def test_hidden_reasoning_is_not_timed_as_prefill(kind, path, events, first_toke
     for now, event in zip((1.0, 9.0), events, strict=True):
         times_s.append(now)
         asyncio.run(writer.write(f"data: {json.dumps(event)}\n\n".encode()))
-    assert (sampler_of(kind=kind).monitor.first_token_s(stream), stream.first_s) == (first_token_s, 9.0)
+    assert (sampler_of(kind=kind).monitor.traffic.first_token_s(stream), stream.first_s) == (first_token_s, 9.0)
 
 
 @pytest.mark.parametrize(("has_priorities", "overtaken"), [(False, []), (True, ["flex"])])

@@ -92,7 +92,7 @@ async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path
     true = load_profile("h100_qwen3_8b")
 
     async def believed_s(served: list[Measured], url: str = "http://127.0.0.1:1") -> float:
-        runner, engine = runner_of(scheduler()), Mock(index=0, served=deque(served), executions={}, load=lambda: None)
+        runner, engine = runner_of(scheduler()), Mock(index=0, traffic=Mock(served=deque(served), executions={}), load=lambda: None)
         settings = node_settings(None, {"data_dir": str(tmp_path), "engine.url": url})
         await ProfileLearner(settings, runner, [engine], lambda: (4.2, start_s)).learn()
         return forecast_alone(runner.scheduler.world.profile[0], 1000, 200)
@@ -110,7 +110,8 @@ async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path
 async def test_a_faster_clock_does_not_make_fits_more_frequent(tmp_path: Path) -> None:
     wall_s = 0.0
     runner = Mock(clock=Clock(20.0, lambda: wall_s))
-    engine = Mock(served=deque([Measured(1e4, 1e4 + 5.0, 100, 100, True)] * SETTLED), executions={}, load=lambda: None)
+    traffic = Mock(served=deque([Measured(1e4, 1e4 + 5.0, 100, 100, True)] * SETTLED), executions={})
+    engine = Mock(traffic=traffic, load=lambda: None)
     learner = ProfileLearner(node_settings(None, {"data_dir": str(tmp_path)}), runner, [engine], lambda: (1.0, 0.0))
     for wall_s, fits in ((0.0, 1), (SETTLED_S / 2, 1), (SETTLED_S, 2)):
         await learner.learn()
@@ -125,7 +126,7 @@ class Followed:
     def __init__(self, folder: Path, replicas=tuple, **engine: object) -> None:
         self.now_s, self.queries, self.hits, self.believed = 0.0, 0, 0, self.TRUE
         self.deferred = 0
-        self.engine = Mock(index=0, served=deque(), executions={}, load=self._load)
+        self.engine = Mock(index=0, traffic=Mock(served=deque(), executions={}), load=self._load)
         settings = node_settings(None, {"data_dir": str(folder), "engine": {"profile": "a100_qwen3_8b", **engine}})
         runner = Mock(clock=Clock(1.0, lambda: self.now_s), dispatch=self._believe)
         self.learner = ProfileLearner(settings, runner, [self.engine], lambda: (1.0, 0.0), replicas)
@@ -162,7 +163,7 @@ class Followed:
             is_assumed = "conversation" in told_by
             hits = cached + dropped if is_assumed else cached * ("usage" in told_by)
             details = streamed * (start_s + slowdown * first_s), hits, is_assumed, is_rough
-            self.engine.served.append(Measured(start_s, self.now_s, prompt, 200, True, *details))
+            self.engine.traffic.served.append(Measured(start_s, self.now_s, prompt, 200, True, *details))
             await self.idle(0.5)
 
 
@@ -210,7 +211,7 @@ async def test_a_cached_system_prompt_teaches_the_speed_but_no_cheap_prefill(tmp
     await node.answer([2.0] * 10, streamed=streamed, cached=6000, told_by=told_by)
     assert node.believed.token_s == pytest.approx(2.0 * node.TRUE.token_s, rel=0.1)
     assert node.slowdown == pytest.approx(2.0, rel=0.05)
-    assert node.engine.hit_share == pytest.approx(6000 / 6500, abs=0.001)
+    assert node.engine.traffic.hit_share == pytest.approx(6000 / 6500, abs=0.001)
 
 
 @pytest.mark.parametrize("learns", [False, True])
@@ -228,7 +229,7 @@ async def test_earlier_turns_count_as_cached_only_as_far_as_the_metrics_confirm_
     node = Followed(tmp_path)
     await node.answer([1.0] * 10, streamed=streamed, cached=cached, dropped=12_000, told_by=["conversation", "metrics"])
     assert node.believed.weight_read_s == pytest.approx(node.TRUE.weight_read_s, rel=0.1)
-    assert node.engine.hit_share == pytest.approx(cached / (cached + 12_500), abs=0.001)
+    assert node.engine.traffic.hit_share == pytest.approx(cached / (cached + 12_500), abs=0.001)
 
 
 async def test_rough_answers_teach_only_where_no_exact_ones_do(tmp_path):
@@ -249,7 +250,7 @@ async def test_a_wait_for_a_lora_slot_does_not_make_an_engine_slow(tmp_path):
         await node.idle(20.0)
         node.deferred = 0
         node.now_s += alone_s(node.TRUE)
-        node.engine.served.append(Measured(start_s, node.now_s, 1000, 200, True))
+        node.engine.traffic.served.append(Measured(start_s, node.now_s, 1000, 200, True))
         await node.idle(0.5)
     assert node.slowdown == pytest.approx(1.0, rel=0.1)
 
@@ -314,7 +315,7 @@ def test_every_request_that_runs_the_model_teaches_its_speed_once(path, fields, 
     monitor, job = new_monitor(), job_of(path, **{"stream": False} | fields)
     job.attempt = Attempt(**{"outcome": SUCCESS} | attempt)
     monitor.record_speed(job, 0.0)
-    assert [(one.output_tokens, one.is_rough) for one in monitor.served if one.is_whole and one.output_tokens] == expected
+    assert [(one.output_tokens, one.is_rough) for one in monitor.traffic.served if one.is_whole and one.output_tokens] == expected
 
 
 def test_zero_cached_tokens_are_believed_once_the_engine_has_reported_a_hit():
@@ -323,5 +324,5 @@ def test_zero_cached_tokens_are_believed_once_the_engine_has_reported_a_hit():
     for reported in (0, 500, 0, None):
         job.attempt = Attempt(outcome=SUCCESS, tokens=9, reported_cached=reported)
         monitor.record_speed(job, 0.0)
-    cached = [(one.cached_tokens, one.is_cache_assumed) for one in monitor.served]
+    cached = [(one.cached_tokens, one.is_cache_assumed) for one in monitor.traffic.served]
     assert cached == [(800, True), (500, False), (0, False), (800, True)]

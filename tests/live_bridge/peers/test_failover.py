@@ -102,10 +102,10 @@ def test_only_a_request_with_a_deadline_is_at_risk_behind_a_long_queue():
 
 @pytest.mark.parametrize(("is_invited", "limit"), [(False, MAX_ABANDONED_STARTS), (True, MAX_BY_MEMBER)])
 def test_only_starts_in_vain_count_and_an_invited_member_locks_out_only_itself(is_invited, limit):
-    engine, guard = SimpleNamespace(served=[]), AbandonedStarts()
+    engine, guard = SimpleNamespace(traffic=SimpleNamespace(served=[])), AbandonedStarts()
     for now in range(limit):
         assert not guard.forbids_start("ann", now)
         guard.record(engine, "ann", now, is_invited=is_invited)
     assert guard.forbids_start("ann", 10.0) and guard.forbids_start("ben", 10.0) != is_invited
-    engine.served.append(Measured(10.0, 11.0, 5, 5, is_whole=True))
+    engine.traffic.served.append(Measured(10.0, 11.0, 5, 5, is_whole=True))
     assert not guard.forbids_start("ann", 12.0)
