@@ -20,9 +20,14 @@ _WESTERN = [bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in ra
 _CODE_PAGES = [f"cp{number}" for number in (874, 932, 936, 949, 950, *range(1250, 1259))]
 _FIRST_TRAIL_BYTE = "@"
 """In East Asian code pages, ASCII from here on can be the second half of a character."""
-codecs.register_error(
-    AS_WESTERN, lambda error: ("".join(_WESTERN[byte] for byte in error.object[error.start : error.end]), error.end)
-)  # type: ignore[union-attr]
+
+
+def _as_western(error: UnicodeError) -> tuple[str, int]:
+    assert isinstance(error, UnicodeDecodeError)
+    return "".join(_WESTERN[byte] for byte in error.object[error.start : error.end]), error.end
+
+
+codecs.register_error(AS_WESTERN, _as_western)
 
 
 def decode(content: bytes) -> str:
