@@ -83,6 +83,8 @@ PAGE_S = 1.0
 MODELS_S = 10.0
 """Wall-clock seconds between two readings of the engine's models, which can change while it runs."""
 DAY_S = 86_400.0
+COMPRESS_S = 60.0
+"""Wall-clock seconds between two looks for closed event logs."""
 
 
 class Node:
@@ -394,6 +396,7 @@ class Node:
             (MODELS_S * self.clock.time_scale, self._read_models),
             (MODELS_S * self.clock.time_scale, self._warn_of_unused_limits),
             (DAY_S * self.clock.time_scale, self._prune_logs),
+            (COMPRESS_S * self.clock.time_scale, self._compress_logs),
             (self.settings.tick_s, self._reload_on_signal),  # it runs forever, and is restarted after an error
         ]
         if silence_s := self.settings.api.max_silence_s:
@@ -610,6 +613,13 @@ class Node:
         if self.ledger and self.ledger.url:
             return await read_remote(self.client, self.ledger.url, self.genesis)
         raise ConnectionError("this node has left its network")
+
+    async def _compress_logs(self) -> None:
+        await asyncio.sleep(COMPRESS_S)  # a node that has just started has more urgent work
+        try:
+            await asyncio.to_thread(self.event_log.compress)
+        except OSError as error:
+            LOG.warning("closed event logs stay uncompressed for now", extra={"reason": str(error)})
 
     async def _prune_logs(self) -> None:
         """Delete event logs that are older than the settings allow."""

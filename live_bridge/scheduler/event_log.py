@@ -4,7 +4,8 @@ It holds ids, sizes, times, action levels and pseudonyms of API keys, but no pro
 
 The node appends to `event_log.jsonl`. A file that is full or a day old becomes `event_log.7.jsonl`, and a new one starts. Each file
 starts with the state of the node at that moment, so it can be replayed without the earlier files, and those can be deleted.
-Files that begin with BOUNDED are deleted when there are too many. Those of earlier versions are only deleted on request.
+Files that begin with BOUNDED are compressed to `event_log.7.jsonl.zst`, and deleted when there are too many. Those of earlier
+versions are only deleted on request.
 """
 
 import fcntl
@@ -14,19 +15,22 @@ import os
 import platform
 import time
 from collections.abc import Callable, Iterator
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO, cast
 
 import orjson
 
 from live_bridge.errors import UserError
+from wwwserve.atomic_io import replace_file
 from wwwserve.packages import version
 
 FILE_BYTES = 32 << 20
 """Size at which a file is full, not counting its header."""
 FILE_S = 86_400.0
 BOUNDED = b'{"bounded":true,'
+COMPRESSED = ".zst"
 Soon = Callable[[Callable[[], None]], object]
 _LOG = logging.getLogger(__name__)
 
@@ -122,17 +126,27 @@ class EventLog:
 
     def _move_aside(self) -> None:
         """Rename the file at `path` to the next number; log rotation may have removed it."""
-        number = 1 + max(_earlier(self._path).values(), default=0)
+        number = 1 + max(closed_files(self._path).values(), default=0)
         with suppress(FileNotFoundError):
             self._path.rename(self._path.with_suffix(f".{number}{self._path.suffix}"))
 
     def _delete_oldest(self) -> None:
-        earlier = _earlier(self._path) if math.isfinite(self._most_bytes) else {}
+        earlier = closed_files(self._path) if math.isfinite(self._most_bytes) else {}
         total = 0
         for file in sorted(earlier, key=earlier.__getitem__, reverse=True):
-            with suppress(FileNotFoundError):  # somebody else has deleted it
+            with suppress(FileNotFoundError):  # it has been compressed, or somebody else has deleted it
                 total += file.stat().st_size
                 if total > self._most_bytes and _is_bounded(file):
+                    file.unlink()
+
+    def compress(self) -> None:
+        """Compress the closed files. It blocks, and may run in a thread beside `write`. Raises OSError."""
+        for file in closed_files(self._path):
+            with suppress(FileNotFoundError):  # it has been deleted meanwhile
+                if file.suffix != COMPRESSED and _is_bounded(file):
+                    status, packed = file.stat(), _compressed(file)
+                    replace_file(packed, zstd.compress(file.read_bytes()), mode=0o600)
+                    os.utime(packed, ns=(status.st_atime_ns, status.st_mtime_ns))  # for `prune`
                     file.unlink()
 
     def prune(self, before_s: float) -> int:
@@ -141,7 +155,7 @@ class EventLog:
         returns   number of deleted files
         errors    OSError
         """
-        old = [file for file in _earlier(self._path) if file.stat().st_mtime < before_s]
+        old = [file for file in closed_files(self._path) if file.stat().st_mtime < before_s]
         for file in old:
             file.unlink()
         return len(old)
@@ -160,17 +174,37 @@ def read(path: Path) -> Iterator[Any]:
 
     errors   UserError for a line that is not JSON
     """
-    with path.open("rb") as file:
-        for number, raw in enumerate(file, 1):
-            if not raw.endswith(b"\n"):
-                _LOG.warning(
-                    "skipped an incomplete last line in the event log", extra={"path": path, "line": number, "bytes": len(raw)}
-                )
-                return
-            try:
-                yield orjson.loads(raw)
-            except orjson.JSONDecodeError as error:
-                raise UserError(f"{path}: line {number} is damaged ({error}); the log can be replayed only up to there") from None
+    for number, raw in enumerate(lines_of(path), 1):
+        if not raw.endswith(b"\n"):
+            _LOG.warning(
+                "skipped an incomplete last line in the event log", extra={"path": path, "line": number, "bytes": len(raw)}
+            )
+            return
+        try:
+            yield orjson.loads(raw)
+        except orjson.JSONDecodeError as error:
+            raise UserError(f"{path}: line {number} is damaged ({error}); the log can be replayed only up to there") from None
+
+
+def lines_of(path: Path) -> Iterator[bytes]:
+    """Read a file of an event log, even if it has been compressed since it was named. Raises UserError."""
+    try:
+        with _open(path) as file:
+            yield from file
+    except OSError as error:
+        raise UserError(f"{path}: cannot be read ({error.strerror}); a node writes event_log.jsonl into its data folder") from None
+    except (EOFError, zstd.ZstdError) as error:
+        raise UserError(f"{path}: is damaged ({error}); move the file away") from None
+
+
+def _open(path: Path) -> BinaryIO:
+    if path.suffix == COMPRESSED:
+        return cast("BinaryIO", zstd.open(path))
+    return _open(_compressed(path)) if not path.exists() and _compressed(path).exists() else path.open("rb")
+
+
+def _compressed(path: Path) -> Path:
+    return path.with_name(path.name + COMPRESSED)
 
 
 def versions() -> dict[str, str]:
@@ -183,13 +217,16 @@ def _create(path: Path) -> int:
 
 
 def _is_bounded(path: Path) -> bool:
+    if path.suffix == COMPRESSED:
+        return True
     with path.open("rb") as file:
         return file.read(len(BOUNDED)) == BOUNDED
 
 
-def _earlier(path: Path) -> dict[Path, int]:
-    """Return the renamed earlier files of `path` with their numbers."""
-    numbers = {old: old.name.split(".")[1] for old in path.parent.glob(f"{path.stem}.*{path.suffix}")}
+def closed_files(path: Path) -> dict[Path, int]:
+    """Return the renamed earlier files of `path` with their numbers. One that exists in both forms counts once."""
+    files = {file for file in path.parent.glob(f"{path.stem}.*{path.suffix}*") if file.suffix in (path.suffix, COMPRESSED)}
+    numbers = {old: old.name.split(".")[1] for old in files - set(map(_compressed, files))}
     return {old: int(number) for old, number in numbers.items() if number.isdecimal()}
 
 

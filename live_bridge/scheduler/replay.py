@@ -263,8 +263,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Replay an event log; return 1 if something differs."""
-    if not args.event_log.is_file():
-        raise UserError(f"{args.event_log}: does not exist; a node writes event_log.jsonl into its data folder")
     if getattr(args, "payment", None):
         load_payment_rule(args.payment)
     lines, source = read(args.event_log), str(args.event_log)

@@ -4,7 +4,6 @@ import math
 import re
 from array import array
 from collections import Counter, defaultdict
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ import orjson
 from live_bridge.config import DESCRIPTION_FILE
 from live_bridge.errors import UserError
 from live_bridge.scheduler import replay
+from live_bridge.scheduler.event_log import closed_files, lines_of
 from live_bridge.scheduler.log_format import Fields, as_todays_event, by_name, fields_in
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
@@ -46,24 +46,22 @@ class _Reader:
         self._open: dict[str, int] = {}
         self._offset_s = self._now_s = 0.0
 
-    def read(self, path: Path, advance: Callable[[int], None]) -> None:
-        with path.open("rb") as file:
-            for number, line in enumerate(file, 1):
-                if not line.endswith(b"\n"):  # the node is writing it
-                    return
-                try:
-                    if number == 1:
-                        self._begin(orjson.loads(line), str(path))
-                        continue
-                    for name, engine in _SWITCH.findall(line):
-                        self._now_s = orjson.loads(line)[0]
-                        self._switches[int(engine)].append((self._offset_s + self._now_s, _RUNS_AFTER[name.decode()]))
-                    if line.startswith(_WANTED, line.find(b",") + 1):
-                        self._now_s, (kind, *values), _ = orjson.loads(line)
-                        self._take(kind, as_todays_event(kind, by_name(self._fields[kind], values)))
-                except UserError, ValueError, TypeError, LookupError, AttributeError, OverflowError:
-                    raise ConfigError(f"{path}: line {number} is damaged; remove that line, or move the file away") from None
-        advance(path.stat().st_size)
+    def read(self, path: Path) -> None:
+        for number, line in enumerate(lines_of(path), 1):
+            if not line.endswith(b"\n"):  # the node is writing it
+                return
+            try:
+                if number == 1:
+                    self._begin(orjson.loads(line), str(path))
+                    continue
+                for name, engine in _SWITCH.findall(line):
+                    self._now_s = orjson.loads(line)[0]
+                    self._switches[int(engine)].append((self._offset_s + self._now_s, _RUNS_AFTER[name.decode()]))
+                if line.startswith(_WANTED, line.find(b",") + 1):
+                    self._now_s, (kind, *values), _ = orjson.loads(line)
+                    self._take(kind, as_todays_event(kind, by_name(self._fields[kind], values)))
+            except UserError, ValueError, TypeError, LookupError, AttributeError, OverflowError:
+                raise ConfigError(f"{path}: line {number} is damaged; remove that line, or move the file away") from None
 
     def _begin(self, header: dict[str, Any], source: str) -> None:
         self._fields = fields_in(header, source)
@@ -129,9 +127,9 @@ class _Reader:
 
 def _logs(folder: Path) -> list[Path]:
     """The files of the event log, the oldest first."""
-    numbers = {path: path.name.split(".")[1] for path in folder.glob("event_log.*.jsonl")}
-    earlier = sorted((path for path in numbers if numbers[path].isdecimal()), key=lambda path: int(numbers[path]))
-    logs = [path for path in (*earlier, folder / "event_log.jsonl") if path.is_file() and path.stat().st_size]
+    current = folder / "event_log.jsonl"
+    numbers = closed_files(current)
+    logs = [path for path in (*sorted(numbers, key=numbers.__getitem__), current) if path.is_file() and path.stat().st_size]
     if not logs:
         raise ConfigError(f"{folder}: has no event_log.jsonl; name the data_dir of a node, a request log, or a Prometheus URL")
     return logs
@@ -182,9 +180,13 @@ def _inferred(folder: Path, log: _Reader) -> tuple[dict[int, Engine], dict[int, 
 
 def read(folder: Path, model: str | None) -> tuple[History, Fleet]:
     logs, log = _logs(folder), _Reader()
-    with progress_bar("reading", sum(path.stat().st_size for path in logs)) as advance:
+    with progress_bar("reading", len(logs)) as advance:
         for path in logs:
-            log.read(path, advance)
+            try:
+                log.read(path)
+            except UserError as error:
+                raise ConfigError(str(error)) from None
+            advance(1)
     if not log.config:
         raise ConfigError(f"{logs[-1]}: line 1 is incomplete; let the node run for longer")
     engines, models, settings, notes = _described(folder) if (folder / DESCRIPTION_FILE).exists() else _inferred(folder, log)

@@ -221,6 +221,24 @@ def test_a_full_file_is_followed_by_one_that_begins_with_the_state_after_it(tmp_
     assert not list(tmp_path.glob("*.next"))
 
 
+def test_closed_files_are_compressed_and_keep_their_lines_number_and_age(tmp_path):
+    path = tmp_path / "event_log.jsonl"
+    for run in range(3):
+        event_log = begin(path)
+        event_log.write(event(run))
+        event_log.close()
+    first, second = numbered(tmp_path)
+    os.utime(first, (1000, 1000))
+    second.with_name(f"{second.name}.zst").write_bytes(b"left by a crash")
+    assert event_logs.closed_files(path) == {first: 1, second: 2}
+    event_log.compress()
+    assert not numbered(tmp_path)
+    assert [list(read(file))[1:] for file in (first, tmp_path / "event_log.2.jsonl.zst")] == [[event(0)], [event(1)]]
+    begin(path).close()
+    assert numbered(tmp_path) == [tmp_path / "event_log.3.jsonl"]
+    assert event_log.prune(2000.0) == 1
+
+
 def test_a_file_is_followed_by_another_when_it_is_a_day_old(tmp_path):
     path = tmp_path / "event_log.jsonl"
     event_log = begin(path)

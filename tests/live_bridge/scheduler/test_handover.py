@@ -293,7 +293,7 @@ def test_whole_nodes_hand_over_for_short_chats_and_return_without_a_failed_reque
         assert [bool(status["handover"]["engines"]) for status in (before, during, after)] == [False, True, False]
         assert after["handover"]["count"] == 1
         assert after["totals"]["failed"] == 0 < after["totals"]["attained"]
-    logs = sorted(tmp_path.glob("node-0/data/event_log*.jsonl"))
+    logs = sorted(tmp_path.glob("node-0/data/event_log*.jsonl*"))
     results = [replay(read(log), str(log), shifting_traffic.POLICY) for log in logs]
     assert [result.different for result in results] == [None] * len(logs)
     assert any(result.scheduler.node.handed_over for result in results)

@@ -125,7 +125,7 @@ def test_a_live_event_log_replays_to_the_same_commands_and_decisions(market: Mar
 @pytest.mark.promise("V1")
 @pytest.mark.e2e
 def test_each_file_of_a_live_event_log_replays_by_itself_to_the_same_commands_and_decisions(market: Market) -> None:
-    files = sorted((market[0] / "n2" / "data").glob("event_log*.jsonl"))
+    files = sorted((market[0] / "n2" / "data").glob("event_log*.jsonl*"))
     assert len(files) > 4
     under_way = 0
     for path in files:
@@ -420,7 +420,8 @@ def test_a_policy_that_is_not_there_is_refused() -> None:
 def test_a_journal_that_is_not_there_is_one_line_and_status_2(tmp_path: Path) -> None:
     code, content, error = command(str(tmp_path / "none.jsonl"))
     assert (code, content) == (2, "")
-    assert error == f"live_bridge replay: {tmp_path}/none.jsonl: does not exist; a node writes event_log.jsonl into its data folder"
+    cause = "cannot be read (No such file or directory); a node writes event_log.jsonl into its data folder"
+    assert error == f"live_bridge replay: {tmp_path}/none.jsonl: {cause}"
 
 
 def test_market_terms_are_written_in_full(tmp_path: Path) -> None:
