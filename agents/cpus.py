@@ -10,7 +10,7 @@ from wwwserve.envs.memory import cgroup_folders
 
 def available_cpus(root: Path = Path("/")) -> int:
     """Return the least of the CPU affinity, the cgroup quotas, and Slurm's allocation, which a cluster need not enforce."""
-    limits = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
+    limits = [os.process_cpu_count() or 1]
     allocated = [os.environ.get(name, "") for name in ("SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE")]
     limits += [int(count) for count in allocated if count.isdecimal()]
     for folder in cgroup_folders("cpu", root):

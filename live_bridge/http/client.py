@@ -186,8 +186,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _write(self, reply: ClientResponse, request: tuple[bytes, bytes]) -> None:
         if self._reply is reply:  # else the caller has been cancelled meanwhile
-            # asyncio of Python 3.13 never finishes writing an empty last part, and spins
-            self.transport.writelines(request if request[1] else request[:1])
+            self.transport.writelines(request)
 
     # -- callbacks of asyncio
 

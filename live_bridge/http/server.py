@@ -179,9 +179,6 @@ class Phase(Enum):
     CLOSING = "the client, to read the last response and disconnect"
 
 
-IDLE, HEAD, BODY, HANDLER, CLOSING = Phase
-
-
 class Connection(asyncio.Protocol):
     """A client's connection; handles requests one at a time. A client that half-closes counts as disconnected, as in nginx."""
 
@@ -190,7 +187,7 @@ class Connection(asyncio.Protocol):
         self.deadline_s = NEVER
         self.writable = asyncio.Event()  # cleared while the client reads too slowly
         self.writable.set()
-        self._phase = HEAD
+        self._phase = Phase.HEAD
         self._response: Response | None = None  # being written
         self._task: asyncio.Task[None] | None = None  # its handler
         self._pipelined: deque[Callable[[], None]] = deque()  # what to do for the requests that were parsed behind it
@@ -221,7 +218,7 @@ class Connection(asyncio.Protocol):
         """Parse, or keep the data for later while a request is handled."""
         if self._discarding:
             return
-        if self._phase is not HANDLER:
+        if self._phase is not Phase.HANDLER:
             self._parse(data)
             return
         self._unparsed += data
@@ -248,7 +245,7 @@ class Connection(asyncio.Protocol):
         """Let Response.write go on."""
         self.writable.set()
         self._set_deadline()
-        if self._phase is HANDLER and self._response is None:
+        if self._phase is Phase.HANDLER and self._response is None:
             self._next_request()
 
     # -- requests
@@ -296,7 +293,7 @@ class Connection(asyncio.Protocol):
 
     def _handle(self, request: Request, response: Response) -> None:
         self._response = response
-        self._phase = HANDLER
+        self._phase = Phase.HANDLER
         self._set_deadline()
         self._task = self.server.start_handler(request, response)
 
@@ -349,28 +346,28 @@ class Connection(asyncio.Protocol):
     def _await_client(self) -> None:
         """Enter the phase that fits what the client has to send next."""
         if self._parser.in_body:
-            phase = BODY
+            phase = Phase.BODY
             if self._parser.wants_continue():
                 self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        elif self._parser.in_head or self._phase is HEAD:  # a new connection has to send its first head within header_timeout_s
-            phase = HEAD
+        elif self._parser.in_head or self._phase is Phase.HEAD:  # a new connection must send a head within header_timeout_s
+            phase = Phase.HEAD
         else:
-            phase = IDLE
+            phase = Phase.IDLE
         if phase is not self._phase:
             self._phase = phase
             self._set_deadline()
 
     def _set_deadline(self) -> None:
         limits = self.server.limits
-        if self._phase is CLOSING or not self.writable.is_set():
+        if self._phase is Phase.CLOSING or not self.writable.is_set():
             self._progress = self.transport.get_write_buffer_size()
             span_s = limits.body_timeout_s if self._progress else LINGER_S
-        elif self._phase is HANDLER:
+        elif self._phase is Phase.HANDLER:
             self.deadline_s = NEVER
             return
-        elif self._phase is IDLE:
+        elif self._phase is Phase.IDLE:
             span_s = limits.keepalive_timeout_s
-        elif self._phase is HEAD:
+        elif self._phase is Phase.HEAD:
             span_s = limits.header_timeout_s
         else:
             self._progress = self._parser.body_bytes
@@ -380,19 +377,19 @@ class Connection(asyncio.Protocol):
     def on_deadline(self) -> None:
         """Give a client that made progress more time; reject or disconnect the others."""
         limits = self.server.limits
-        if self._phase is CLOSING or not self.writable.is_set():
+        if self._phase is Phase.CLOSING or not self.writable.is_set():
             if 0 < self.transport.get_write_buffer_size() < self._progress:
                 self._set_deadline()
                 return
-            if self._phase is not CLOSING:
+            if self._phase is not Phase.CLOSING:
                 self.server.count("slow_reader")
             self.transport.abort()
-        elif self._phase is BODY:
+        elif self._phase is Phase.BODY:
             if self._parser.body_bytes - self._progress >= limits.body_timeout_s * limits.min_body_bytes_s:
                 self._set_deadline()
             else:
                 self._reject(Refusal(408, "slow_body", f"the body arrives at less than {limits.min_body_bytes_s} bytes a second"))
-        elif self._phase is HEAD and self._parser.in_head:
+        elif self._phase is Phase.HEAD and self._parser.in_head:
             self._reject(
                 Refusal(408, "slow_header", f"the head has taken more than {limits.header_timeout_s:g} s (limits.header_timeout_s)")
             )
@@ -403,7 +400,7 @@ class Connection(asyncio.Protocol):
 
     def close_if_idle(self) -> None:
         """Close, unless a request has begun."""
-        if self._phase is IDLE or (self._phase is HEAD and not self._parser.in_head):
+        if self._phase is Phase.IDLE or (self._phase is Phase.HEAD and not self._parser.in_head):
             self._close()
 
     def abort(self) -> None:
@@ -418,9 +415,9 @@ class Connection(asyncio.Protocol):
 
     def _close(self) -> None:
         """Close after all data has been sent. A client that may still be sending gets LINGER_S to read the response."""
-        if self._phase is CLOSING:
+        if self._phase is Phase.CLOSING:
             return
-        self._phase = CLOSING
+        self._phase = Phase.CLOSING
         self._set_deadline()
         if self._discarding and self.transport.can_write_eof():
             self.transport.write_eof()
@@ -443,8 +440,8 @@ class Connection(asyncio.Protocol):
             self.server.count(event)
             task.cancel()
         self.writable.set()
-        if self._phase is not CLOSING:
-            self._phase = CLOSING
+        if self._phase is not Phase.CLOSING:
+            self._phase = Phase.CLOSING
             self._set_deadline()
 
 

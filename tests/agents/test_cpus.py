@@ -9,15 +9,14 @@ from wwwserve.agents.cpus import available_cpus
 
 @pytest.fixture(autouse=True)
 def large_machine(monkeypatch):
-    monkeypatch.setattr(os, "cpu_count", lambda: 64)
-    monkeypatch.delattr(os, "sched_getaffinity", raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 64)
     for name in ("SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE"):
         monkeypatch.delenv(name, raising=False)
 
 
 def test_affinity_and_slurm_limit_the_cpus(tmp_path, monkeypatch):
     assert available_cpus(tmp_path) == 64
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8, 24)), raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 16)
     assert available_cpus(tmp_path) == 16
     monkeypatch.setenv("SLURM_CPUS_ON_NODE", "8")
     assert available_cpus(tmp_path) == 8
