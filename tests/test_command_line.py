@@ -17,7 +17,7 @@ def sections() -> dict[str, list[str]]:
 def test_each_group_begins_with_its_default_and_describes_its_options() -> None:
     options = {group: [line.split() for line in sections()[f"{group}=..."]] for group in GROUPS}
     assert [lines[0][0] for lines in options.values()] == ["wwwserve", "open", "ppo", "wandb"]
-    assert [words[0] for words in options["market"]] == ["open", "quotes", "fine-prices", "pool", "wwwserve"]
+    assert [words[0] for words in options["market"]] == ["open", "quotes", "elastic", "fine-prices", "pool", "wwwserve"]
     assert all(len(words) > 1 for lines in options.values() for words in lines)
 
 
