@@ -12,7 +12,6 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 from live_bridge.tools.generate_docs import table
 from wwwserve import conf
 from wwwserve.conf.files import read_yaml
-from wwwserve.envs.demand.lengths import StoredLog
 from wwwserve.envs.demand.traces import TraceFormat
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market.market_config import Range
@@ -76,9 +75,6 @@ def sections(kind: type, key: str, base: dict[str, Any]) -> Iterator[str]:
     heading = f"## `{key}`\n\n{inspect.getdoc(kind)}\n\n" if key else "## Top level\n\n"
     if kind is TraceFormat:
         yield f"{heading}See [Request traces](formats.md#times-and-columns).\n\n"
-        return
-    if kind is StoredLog:
-        yield heading
         return
     base_comments = re.findall(r"^ *(\w+):.*?# (.*)", BASE.read_text("utf-8"), re.MULTILINE)
     meanings = {name: comment for name, comment in base_comments if name in base} | comments(kind)

@@ -66,7 +66,7 @@ capacity:
   target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
   miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor
   miss_cost: null                             # what you would pay to avoid one miss, such as 0.005 dollars: the node weighs misses against cost_per_hour, and has no default target; null = as the market or the policy's training implies
-  markup: null                                # share by which such a provider raises the cost that it publishes, so that equal engines have an order; null = random, up to 0.2
+  markup: null                                # share by which a node that trades raises the cost that it publishes, so that peers can rank equal engines; null = random, up to 0.2
   headroom: null                              # goodput that runs under a target, over the recent peak or a market's forecast; raise it against sudden steps; null = 1.2, and 1.1 for a market
   reserve: null                               # what sizes the market's reserve on a provider: formula, learned, fallback (the policy decides, and the reserve returns after misses), or the folder of a trained one; a headroom that you set stays a lower bound; null = learned, or formula if you set headroom
   make_or_buy: null                           # stop buying what the own engine would make for less, judged by the bills, where peers set prices; null = true on a provider with a target, unless its card advises otherwise under as_trained

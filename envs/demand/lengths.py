@@ -24,14 +24,14 @@ _NUMBERS = ("prompt_median", "prompt_p95", "output_median", "output_p95")
 
 @dataclass(frozen=True)
 class StoredLog:
-    """What a run has read from a request log, and stores in its place."""
+    """What a run has read from a request log, and stores in its place. You need not write these keys."""
 
-    name: str  # of the file
-    columns: tuple[str, str]  # from which prompts and answers were read
-    requests: int  # with an answer
+    name: str  # name of the log's file
+    columns: tuple[str, str]  # columns from which the tokens of prompts and answers were read
+    requests: int  # number of requests with an answer
     left_out: int  # rows without prompt or output tokens
-    prompt_quantiles: tuple[Tokens, ...]  # at fixed shares of the requests
-    output_quantiles: tuple[Tokens, ...]  # at the same shares
+    prompt_quantiles: tuple[Tokens, ...]  # prompt tokens at fixed shares of the requests
+    output_quantiles: tuple[Tokens, ...]  # output tokens at the same shares
 
     def __post_init__(self) -> None:
         for key in ("prompt_quantiles", "output_quantiles"):

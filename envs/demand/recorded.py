@@ -32,13 +32,13 @@ _MAX_FACTORS = 30_000_000
 class RecordedDemand:
     """A factor on the providers' schedules that follows recorded counts in true time; each episode draws a day."""
 
-    source: str = BUNDLED  # all bundled services, one of their names, or a CSV file (docs/scenarios.md)
+    source: str = BUNDLED  # all bundled services, one of their names, or a CSV file (docs/formats.md)
     split: Literal["train", "test", "all"] | None = None  # null = test in an evaluation, otherwise train
     columns: tuple[str, ...] | None = None  # those that drive the providers, in this order; null = all that count requests
     start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
     normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
     any_hour: bool = False  # episodes also begin any whole number of hours after start_s; the split's days form a cycle
-    zero_gaps: bool = False  # gaps of more than an hour had no requests (docs/scenarios.md); `gaps` overrides it
+    zero_gaps: bool = False  # gaps of more than an hour had no requests (docs/formats.md); `gaps` overrides it
     values: Values | None = None  # per bin, cumulative, per s or per minute, or as that release inferred it
     gaps: Literal["zero", "previous"] | None = None  # a missing value means no requests, or repeats the one before it
     time_column: str | None = None  # null = found by its name or its dates
