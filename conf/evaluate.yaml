@@ -11,3 +11,5 @@ output: null                                                # folder for evaluat
 gif: null                                                   # FILE.gif, for pictures of the first episode under the first policy
 table_episodes: 0                                           # episodes of each policy to write as steps.csv and requests.csv
 deterministic: false                                        # true: trained policies take their most probable levels instead of sampling
+limits: scenario                                            # scenario: only those of env.limits, by default none; card: each policy is served under the limits of its card, as in crossplay
+alone: false                                                # true: print a table by owner, and compare each with staying alone on the same demand

@@ -51,19 +51,20 @@ def free_bytes() -> tuple[float, float]:
     return min(max(limit_bytes() - page * (resident - of_files), 0), addresses), addresses
 
 
-def require(key: str, count: int, each_bytes: float, fixed_bytes: float = 0.0, *, reserved_bytes: float = 0.0) -> None:
-    """Raise ConfigError, naming the setting `key`, when `count` items do not fit.
+def require(key: str, count: int | None, each_bytes: float, fixed_bytes: float = 0.0, *, reserved_bytes: float = 0.0) -> None:
+    """Raise ConfigError, naming the setting `key`, when `count` items do not fit. Without a count, `key` names one item.
 
     reserved_bytes   address space of an item, which `ulimit -v` counts even where it is never written
     """
     memory, addresses = free_bytes()
+    subject = key if count is None else f"{key}={count}"
     for each, free, what in (each_bytes, memory, "memory"), (reserved_bytes, addresses, "address space (ulimit -v)"):
-        needed = fixed_bytes + count * each
+        needed = fixed_bytes + (count or 1) * each
         if each and needed > free:
             fitting = int((free - fixed_bytes) // each)
             fewer = f"lower it to {fitting} or less, or " if fitting > 1 else ""
             raise ConfigError(
-                f"{key}={count} needs about {needed / 1e9:,.2f} GB of {what}, and this process has {free / 1e9:,.2f} GB left; "
+                f"{subject} needs about {needed / 1e9:,.2f} GB of {what}, and this process has {free / 1e9:,.2f} GB left; "
                 f"{fewer}{_SMALLER_EPISODES}"
             )
 

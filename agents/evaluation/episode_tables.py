@@ -2,16 +2,21 @@
 
 import csv
 import io
-from collections.abc import Iterator, Sequence
+import math
+import pickle
+import tempfile
+import weakref
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import batched, chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve.agents.evaluation.episodes import OnActions
+from wwwserve.agents.evaluation.episodes import OnActions, limits_in
 from wwwserve.agents.evaluation.metrics import due, met_objectives
 from wwwserve.agents.evaluation.scoring import score
-from wwwserve.atomic_io import write_whole
+from wwwserve.atomic_io import naming_full_disk, write_whole
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.observation import AT
@@ -27,18 +32,55 @@ _STATUS_NAMES = ("unfinished", "finished", "failed")
 _BLOCK_ROWS = 10_000
 
 
-class TableRecorder:
-    """Collects the rows of the first episodes of an evaluation while they are played."""
+class Table:
+    """Rows that wait in a temporary file, because the header depends on all policies. Iterating gives the names of the columns."""
 
-    def __init__(self, episodes: int) -> None:
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 - it lives as long as the table
+        weakref.finalize(self, self._file.close)
+        self._names: dict[str, None] = {}
+        self._parts = 0
+        self.row_count = 0
+
+    def __iter__(self) -> Iterator[str]:
+        return iter([*self._names, "limits"])
+
+    def add(self, columns: Columns, limits: str) -> None:
+        with naming_full_disk(self._folder):
+            pickle.dump((columns, limits), self._file)
+        self._names |= dict.fromkeys(columns)
+        self._parts += 1
+        self.row_count += len(columns["episode"])
+
+    def rows(self) -> Iterator[tuple[Any, ...]]:
+        """A column that some policies lack, such as the markup behind a front door, is nan there."""
+        self._file.seek(0)
+        for _ in range(self._parts):
+            columns, limits = pickle.load(self._file)  # noqa: S301 - written by `add`
+            count = len(columns["episode"])
+            values = (columns[name].tolist() if name in columns else [math.nan] * count for name in self._names)
+            yield from zip(*values, [limits] * count, strict=True)
+
+
+class TableRecorder:
+    """Collects the rows of the first episodes of an evaluation while they are played.
+
+    folder   where the tables will be written. They wait on the same disk, since /tmp may be held in memory
+    """
+
+    def __init__(self, episodes: int, folder: Path) -> None:
         self._episodes = episodes
-        self._parts: dict[str, list[Columns]] = {"steps": [], "requests": []}
+        target = folder.absolute()
+        existing = next(path for path in (target, *target.parents) if path.is_dir())
+        self.tables = {name: Table(existing) for name in ("steps", "requests")} if episodes else {}
 
     def begin(self, batch: "BatchedMarket", policy: str, first_episode: int) -> OnActions | None:
         """Return what to call after each step of a new batch; None if it has none of these episodes."""
         if first_episode >= self._episodes:
             return None
         self._batch, self._policy, self._first_episode = batch, policy, first_episode
+        self._limits = limits_in(batch)
         self._step = 0
         self._remember()
         return self._add_step
@@ -73,24 +115,26 @@ class TableRecorder:
         self._remember()
         self._step += 1
         if self._step == batch.steps_per_episode:
-            log = batch.outcomes()
-            self._add("requests", _requests(log[log["network"] < networks], batch.scenario.horizon_s))
+            log = batch.outcomes(copy=False)
+            log = log[: np.searchsorted(log["network"], networks)]
+            for first in range(0, len(log), _BLOCK_ROWS):
+                self._add("requests", _requests(log[first : first + _BLOCK_ROWS], batch.scenario.horizon_s))
+            del self._batch  # the next batch needs its memory
 
     def _add(self, name: str, table: Columns) -> None:
         episode = self._first_episode + table.pop("network")
-        self._parts[name].append({"policy": np.full(len(episode), self._policy, object), "episode": episode, **table})
-
-    def tables(self) -> dict[str, Columns]:
-        return {name: _concatenate(tables) for name, tables in self._parts.items()}
+        self.tables[name].add({"policy": np.full(len(episode), self._policy, object), "episode": episode, **table}, self._limits)
 
 
-def record_tables(simulation: Simulation, policies: "Sequence[LoadedPolicy]", episodes: int, first_seed: int) -> dict[str, Columns]:
+def record_tables(
+    simulation: Simulation, policies: "Sequence[LoadedPolicy]", episodes: int, first_seed: int, folder: Path
+) -> dict[str, Table]:
     """Replay the first episodes of an evaluation of built-in or trained policies, and return the tables by name."""
-    recorder = TableRecorder(episodes)
+    recorder = TableRecorder(episodes, folder)
     for policy in policies:
         policy.seek(networks=0, decisions=0)
         score(simulation, policy, episodes, first_seed, record=True, on_batch=recorder.begin)
-    return recorder.tables()
+    return recorder.tables
 
 
 def _requests(log: np.ndarray, horizon_s: float) -> Columns:
@@ -109,26 +153,14 @@ def _requests(log: np.ndarray, horizon_s: float) -> Columns:
     return {name: column for name, column in columns.items() if name not in added} | {name: columns[name] for name in added}
 
 
-def _concatenate(tables: Sequence[Columns]) -> Columns:
-    """A column that some lack, such as the markup behind a front door, is nan there."""
-    names = dict.fromkeys(name for table in tables for name in table)
-    return {name: np.concatenate([table.get(name, np.full(row_count(table), np.nan)) for table in tables]) for name in names}
-
-
-def row_count(table: Columns) -> int:
-    return len(next(iter(table.values())))
-
-
-def rows_of(table: Columns) -> Iterator[tuple[Any, ...]]:
-    for first in range(0, row_count(table), _BLOCK_ROWS):
-        yield from zip(*(column[first : first + _BLOCK_ROWS].tolist() for column in table.values()), strict=True)
-
-
-def write_tables(tables: dict[str, Columns], folder: Path) -> None:
-    for name, table in tables.items():
+def _csv(rows: Iterable[Iterable[Any]]) -> Iterator[bytes]:
+    for block in batched(rows, _BLOCK_ROWS, strict=False):
         text = io.StringIO()
-        writer = csv.writer(text, lineterminator="\n")
-        writer.writerow(table)
-        writer.writerows(rows_of(table))
-        write_whole(folder / f"{name}.csv", text.getvalue().encode())
+        csv.writer(text, lineterminator="\n").writerows(block)
+        yield text.getvalue().encode()
+
+
+def write_tables(tables: dict[str, Table], folder: Path) -> None:
+    for name, table in tables.items():
+        write_whole(folder / f"{name}.csv", _csv(chain([table], table.rows())))
         print(f"wrote {folder / name}.csv")

@@ -3,7 +3,8 @@
 import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Annotated
+from itertools import pairwise
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -12,10 +13,10 @@ from wwwserve.agents.baselines.rules import within_mask
 from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS, check_output_file, check_output_folder
-from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
-from wwwserve.agents.evaluation.trained_game import trained_overrides
+from wwwserve.agents.evaluation.results import NO_LIMITS, Evaluation, PolicyResult
+from wwwserve.agents.evaluation.trained_game import describe_limits, trained_overrides
 from wwwserve.agents.policies.interface import card_of
-from wwwserve.agents.policies.registry import total_steps
+from wwwserve.agents.policies.registry import HINDSIGHT, total_steps
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import as_overrides, configure, resolve_setting, values_of
 from wwwserve.conf.unused import Unused
@@ -36,12 +37,18 @@ OnBatch = Callable[["BatchedMarket", str, int], OnActions | None]
 """Gets a new batch, the name of its policy and the index of its first episode."""
 WEALTH_SAMPLES = 150
 _SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
-_TABLE_ROW_BYTES = 1000
-_LATENCY_BYTES = 80  # of a request under eight policies, with the copies of a report
 _THREADED_REQUESTS = 500
 """Requests in one step of a batch. With fewer, handing it to threads costs about as much as they save."""
 _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
-"""Most that are simulated at once. They do not depend on the machine, because a policy's random draws depend on the chunks."""
+"""Most that share a stream of a policy's random draws. Published results depend on them."""
+_BATCH_BYTES = 800e6
+"""Most memory for the episodes that are simulated at once."""
+_PICTURED_VALUES = 2_000_000
+"""Most latencies, and most samples of wealth, that an evaluation keeps of a policy. Only pictures show them."""
+_SEED_VALUES, _PROVIDER_VALUES = 120, 32
+"""Numbers that an evaluation keeps of each episode, and of each provider in it."""
+_HINDSIGHT_COPIES = 5
+"""Of all tables, while it saves and restores them."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,12 +62,14 @@ class Settings(Simulation):
     gif: str | None
     table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
     deterministic: bool = False
+    limits: Literal["scenario", "card"] = "scenario"
+    alone: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
         check_output_folder("output", self.output)
         check_output_file("gif", self.gif, list(ANIMATION_FORMATS))
-        check_tables(self, self.table_episodes, "seeds", self.seeds, len(self.policy_names))
+        check_tables(self.table_episodes, "seeds", self.seeds)
 
     def unused_settings(self) -> Iterator[Unused]:
         yield from super().unused_settings()
@@ -98,7 +107,7 @@ def run_episodes(
 
 
 def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
-    """Split the seeds of an evaluation into batches of bounded memory."""
+    """Split the seeds of an evaluation into chunks. A policy draws for the episodes of a chunk as if they were one batch."""
     requests = max(tables.mean_requests(simulation.env.for_evaluation(), simulation.profiles), 1.0)
     size = max(1, min(_CHUNK_PROVIDERS // simulation.env.population, int(_CHUNK_REQUESTS / requests)))
     if simulation.env.horizon_s > DAY_S:
@@ -106,44 +115,56 @@ def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
     return [range(first, min(first + size, seeds)) for first in range(0, seeds, size)]
 
 
-def latency_stride(simulation: Simulation, seeds: int) -> int:
-    """Keep every latency, or every nth in episodes of n days if those of a comparison would not fit in memory."""
-    env, profiles = simulation.env.for_evaluation(), simulation.profiles
-    if env.horizon_s <= DAY_S:
-        return 1
-    free_bytes = memory.limit_bytes() - tables.network_bytes(env, simulation.market, profiles, record=True)
-    if _LATENCY_BYTES * seeds * tables.mean_requests(env, profiles) <= free_bytes:
-        return 1
-    days = math.ceil(env.horizon_s / DAY_S)
-    warn_once(f"latencies_s: keeps 1 request in {days} to fit in memory, while metrics count all; use fewer seeds to keep all")
-    return days
+def batch_size(simulation: Simulation, policy: "LoadedPolicy", *, record: bool) -> int:
+    """Count the episodes that may be simulated at once. They leave half of the free memory to results and libraries."""
+    market = simulation.env.for_evaluation(), simulation.market, simulation.profiles
+    resident = tables.network_bytes(*market, record=record) * (2 if simulation.env.buyers else 1)  # their rows are copied again
+    if policy.name == HINDSIGHT:
+        resident += _HINDSIGHT_COPIES * tables.reserved_bytes(*market, record=False)
+    free, addresses = memory.free_bytes()
+    size = min(_BATCH_BYTES, free / 2) / resident
+    if math.isfinite(addresses):
+        size = min(size, addresses / 2 / (resident + tables.reserved_bytes(*market, record=record)))
+    return max(1, int(size))
+
+
+def split_evenly(chunk: range, size: int) -> list[range]:
+    count = math.ceil(len(chunk) / size)
+    return [chunk[first:last] for first, last in pairwise(len(chunk) * index // count for index in range(count + 1))]
+
+
+def picture_strides(simulation: Simulation, seeds: int) -> tuple[int, int]:
+    """Return n, where an evaluation keeps every nth latency, and likewise for the samples of wealth."""
+    env = simulation.env.for_evaluation()
+    latencies, samples = tables.mean_requests(env, simulation.profiles), env.population * min(env.steps, 2 * WEALTH_SAMPLES)
+    return max(1, math.ceil(seeds * latencies / _PICTURED_VALUES)), math.ceil(seeds * samples / _PICTURED_VALUES)
 
 
 def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> None:
-    """Raise ConfigError for an evaluation without demand, or with more results than fit in memory; `key` names the seeds."""
+    """Raise ConfigError for an evaluation without demand, or one that does not fit in memory; `key` names the seeds.
+
+    policies   whose requests are recorded and measured; 0 = only rewards are kept
+    """
     env = simulation.env.for_evaluation()
     requests = tables.mean_requests(env, simulation.profiles)
     if not requests:
         raise ConfigError(
             f"env={env.name}: providers.*.demand generates no requests; give a schedule a rate above 0, or name a trace"
         )
-    network = tables.network_bytes(env, simulation.market, simulation.profiles, record=True)
-    # latencies and wealth; the report copies those of one policy
-    kept = 8 * (requests / latency_stride(simulation, seeds) + 2 * WEALTH_SAMPLES * env.population)
-    each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(seed_chunks(simulation, seeds)[0])
-    if chunk * (each + network) > memory.limit_bytes():
-        memory.require(key, seeds, each + network)
-    memory.require(key, seeds, each, chunk * network)
+    market = env, simulation.market, simulation.profiles, bool(policies or env.buyers)
+    network = tables.network_bytes(*market)
+    memory.require(f"one episode of env={env.name}", None, network, reserved_bytes=tables.reserved_bytes(*market))
+    pictured = sum(min(seeds * values, _PICTURED_VALUES) for values in (requests, WEALTH_SAMPLES * env.population))
+    kept = _SEED_VALUES + _PROVIDER_VALUES * env.population
+    # joining the batches copies the results of one policy, and the bootstrap holds up to seven arrays of its resamples
+    each = 8 * ((policies + 1) * kept + (7 if policies else 2) * metrics.RESAMPLES)
+    memory.require(key, seeds, each, network + 8 * policies * pictured)
 
 
-def check_tables(simulation: Simulation, episodes: int, key: str, seeds: int, policies: int) -> None:
-    """Refuse tables of more episodes than the `seeds` of the setting `key`, or than fit in memory."""
+def check_tables(episodes: int, key: str, seeds: int) -> None:
+    """Refuse tables of more episodes than the `seeds` of the setting `key`."""
     if episodes > seeds:
         raise ValueError(f"table_episodes must be <= {key} = {seeds}, got {episodes}; raise {key}")
-    if episodes:
-        env = simulation.env.for_evaluation()
-        rows = tables.mean_requests(env, simulation.profiles) + env.steps * env.population
-        memory.require("table_episodes", episodes, policies * rows * _TABLE_ROW_BYTES)
 
 
 def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
@@ -188,9 +209,9 @@ def evaluation_of(
     trajectory: "Trajectory",
     first_seed: int,
     first: Evaluation | None,
-    stride: int = 1,
+    strides: tuple[int, int] = (1, 1),
 ) -> Evaluation:
-    """Measure a batch; later chunks take the thresholds of the `first`, and one latency in `stride` is kept."""
+    """Measure a batch; later ones take the thresholds of the `first`. `strides` are those of `picture_strides`."""
     horizon_s = market.scenario.horizon_s
     outcomes = market.outcomes(copy=False) if horizon_s > DAY_S else market.outcomes()  # a user's market may lack the argument
     if not len(outcomes):
@@ -204,6 +225,9 @@ def evaluation_of(
         result = measure_episodes(market, policy, trajectory, outcomes, thresholds, relative=relative)
     except ValueError as error:  # no request is due within the horizon
         raise ConfigError(f"env={market.scenario.name}: {error}") from error
+    latencies_s = tuple(row[:: strides[0]].copy() for row in result.latencies_s)
+    last = len(trajectory.times_s) - 1
+    times = [*range(0, last, strides[1]), last]
     return Evaluation(
         scenario=market.scenario.name,
         first_seed=first_seed,
@@ -212,8 +236,8 @@ def evaluation_of(
         thresholds=thresholds,
         relative=relative,
         slo=slo,
-        times_s=np.array(trajectory.times_s),
-        played={policy.name: replace(result, latencies_s=tuple(row[::stride].copy() for row in result.latencies_s))},
+        times_s=np.array(trajectory.times_s)[times],
+        played={policy.name: replace(result, latencies_s=latencies_s, wealth=result.wealth[times])},
     )
 
 
@@ -348,6 +372,7 @@ def measure_episodes(
         dispatch=policy.dispatch,
         agent_steps=total_steps(card) if card else None,
         learned_quote=policy.has_learned_quote and bool(getattr(getattr(market, "terms", None), "quote_peers", 0)),
+        limits=limits_in(market),
         metrics={name: np.array([row[name] for row in found]) for name in found[0]} | shares,
         curve=np.array(curves),
         latencies_s=tuple(latencies),
@@ -358,5 +383,20 @@ def measure_episodes(
             **{name: np.array([row[name] for row in each]) for name in each[0]},
             "reward": trajectory.rewards,
             "earned": np.array(accounts["wealth"]) - trajectory.wealth[0],
+            "present": (np.arange(market.providers) < present[:, None]).astype(np.float64),
+            "attained": trajectory.outcomes[..., 0],
+            "missed": trajectory.outcomes[..., 1],
+            "rent": engines.get("dollars", np.zeros_like(trajectory.rewards)),
+            **(market.books() if hasattr(market, "books") else {}),
         },
     )
+
+
+def limits_in(market: "BatchedMarket") -> str:
+    """Say under which limits a batch plays."""
+    if not hasattr(market.scenario, "limits"):  # a user's own market
+        return NO_LIMITS
+    if door := tables.front_door_of(market.scenario, market.dispatch):
+        goal = f"target_attainment={door.target:g}" if door.target else f"miss_worth_s={door.miss_worth_s:g}"
+        return f"behind a front door with {goal}"
+    return describe_limits(tables.provider_limits_of(market.scenario, market.dispatch))

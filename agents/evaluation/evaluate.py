@@ -7,9 +7,10 @@ import io
 import itertools
 import math
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextvars import copy_context
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,21 +24,23 @@ from wwwserve.agents.evaluation.episodes import (
     Settings,
     check_size,
     configure_for_policies,
-    make_batch,
-    play_episodes,
     run_episodes,
     seed_chunks,
 )
-from wwwserve.agents.evaluation.marl_eval import FILE, Training, marl_eval
+from wwwserve.agents.evaluation.marl_eval import FILE, Training, marl_eval, task_name
 from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS
+from wwwserve.agents.evaluation.owners import ALONE, owners_summary, owners_table
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, merge, show, to_json
-from wwwserve.agents.evaluation.scoring import score
+from wwwserve.agents.evaluation.scoring import Seat, score
+from wwwserve.agents.evaluation.trained_game import Limits, trained_limits
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.progress import progress_bar
 from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
+from wwwserve.conf.compose import values_of
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.scenario import IS_EVALUATING
 from wwwserve.limits import FrontDoor
@@ -51,6 +54,7 @@ EXAMPLES = {
     "policies=[ppo_waves,tuned_pricing_rule,always_on]": "a trained policy in the game of its training, and two baselines",
     "env=trace-azure policies=[ppo_waves,hpa] seeds=50": "another scenario; more seeds give narrower intervals",
     "policies=[random,constant:3-2-2-1] market.duel_rate=0.1": "fixed levels of the four heads; other terms",
+    "policies=[ppo_node] env=waves limits=card alone=true": "under the limits of its card; each owner against staying alone",
     "env.providers.0.count=16 output=/tmp/many": "more providers, and another output folder",
     "env=mine.yaml policies=[mine:Policy,always_on] gif=episode.gif": "a scenario and a policy of your own; an episode as a GIF",
 }
@@ -97,60 +101,79 @@ def _checked(policies: "Sequence[PolicyLike]", seeds: int, first_seed: int) -> "
 
 
 def evaluate_in(
-    simulation: Simulation, policies: "Sequence[LoadedPolicy]", seeds: int, first_seed: int, on_batch: OnBatch | None = None
+    simulation: Simulation,
+    policies: "Sequence[LoadedPolicy]",
+    seeds: int,
+    first_seed: int,
+    on_batch: OnBatch | None = None,
+    *,
+    limits: Mapping[str, Limits] | None = None,
+    alone: bool = False,
 ) -> Evaluation:
-    """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`."""
+    """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`.
+
+    limits   of each policy's seat, by name
+    alone    also play the episodes with every owner alone
+    """
     policies = _checked(policies, seeds, first_seed)
     check_size(simulation, "seeds", seeds, len(policies))
     from wwwserve.envs.batch import announce_compilation
 
     announce_compilation()
-    with progress_bar("evaluate", len(policies) * len(seed_chunks(simulation, seeds)) * simulation.env.steps) as advance:
-        return merge(
-            [
-                score(simulation, policy, seeds, first_seed, record=True, on_step=advance, on_batch=on_batch).evaluation
-                for policy in policies
-            ]
-        )
+    seats = [_seat(policy, (limits or {}).get(policy.name)) for policy in policies]
+    plays = len(seats) + 1 if alone else len(seats)
+    with progress_bar("evaluate", plays * len(seed_chunks(simulation, seeds)) * simulation.env.steps) as advance:
+        play = partial(score, simulation, episodes=seeds, seed=first_seed, on_step=advance)
+        evaluation = merge([play(seat, record=True, on_batch=on_batch).evaluation for seat in seats])
+        return replace(evaluation, alone=play(ALONE).rewards) if alone else evaluation
 
 
-def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
+def _seat(policy: "LoadedPolicy", limits: Limits) -> "Seat | LoadedPolicy":
+    return policy if limits is None else Seat(policy, limits)
+
+
+def write(evaluation: Evaluation, folder: Path, task: str | None = None, **more: Any) -> list[Path]:
     """Write evaluation.json, marl_eval.json and report.png into a folder, each atomically.
 
+    task     its name in marl_eval.json; None = that of the scenario
     more     entries of evaluation.json to add, such as config and source
     returns  the paths that were written
     """
     from wwwserve.agents.evaluation.plots import draw
 
-    paths = write_json(evaluation, folder, **more)
+    paths = write_json(evaluation, folder, task, **more)
     picture = draw(evaluation, folder / "report.png")
     return [*paths, picture] if picture else paths
 
 
-def write_json(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
+def write_json(evaluation: Evaluation, folder: Path, task: str | None = None, **more: Any) -> list[Path]:
     paths = [folder / "evaluation.json", folder / FILE]
     write_results(paths[0], to_json(evaluation, **more))
     algorithms = {name: [Training(played.agent_steps or 0, played.metrics)] for name, played in evaluation.played.items()}
-    write_results(paths[1], marl_eval({evaluation.scenario: algorithms}))
+    write_results(paths[1], marl_eval({task or evaluation.scenario: algorithms}))
     return paths
 
 
-def record_gif(simulation: Simulation, policy: "LoadedPolicy", seed: int, path: Path) -> None:
+def record_gif(simulation: Simulation, seat: "Seat | LoadedPolicy", seed: int, path: Path) -> None:
     """Draw the first episode of a seed under a policy, in at most GIF_FRAMES pictures."""
     from PIL import Image
 
     from wwwserve.envs.render import FRAMES_PER_S, Renderer
 
-    market = make_batch(simulation, policy, seed, range(1), record=False)
-    renderer, frames = Renderer(market, "rgb_array"), []
-    steps, every = itertools.count(1), math.ceil(market.steps_per_episode / GIF_FRAMES)
+    frames: list[Image.Image] = []
 
-    def note() -> None:
-        renderer.note()
-        if next(steps) % every == 0:
-            frames.append(Image.fromarray(np.asarray(renderer.render())))
+    def begin(market: "BatchedMarket", _name: str, _first_episode: int) -> OnActions:
+        renderer = Renderer(market, "rgb_array")
+        steps, every = itertools.count(1), math.ceil(market.steps_per_episode / GIF_FRAMES)
 
-    play_episodes(market, policy, note)
+        def note(_actions: np.ndarray) -> None:
+            renderer.note()
+            if next(steps) % every == 0:
+                frames.append(Image.fromarray(np.asarray(renderer.render())))
+
+        return note
+
+    score(simulation, seat, 1, seed, on_batch=begin)
     written = io.BytesIO()
     file_format = ANIMATION_FORMATS.get(path.suffix.lower(), "GIF")
     frames[0].save(written, file_format, save_all=True, append_images=frames[1:], duration=1000 // FRAMES_PER_S, loop=0)
@@ -162,7 +185,9 @@ def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
     given = parser("wwwserve evaluate", ABOUT, EXAMPLES, "evaluate").parse_args(arguments)
     try:
-        _run(configure_for_policies(Settings, given.overrides, "evaluate"))
+        settings = configure_for_policies(Settings, given.overrides, "evaluate")
+        with memory.refusing("seeds", settings.seeds):
+            _run(settings, values_of(given.overrides))
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
@@ -178,35 +203,49 @@ def _load(name: str, settings: Settings) -> "LoadedPolicy":
     return policy
 
 
-def _run(settings: Settings) -> None:
-    """Load and evaluate the policies, print the table, and write the results and the GIF."""
+def _run(settings: Settings, given: Collection[str]) -> None:
+    """Load and evaluate the policies, print the tables, and write the results and the GIF. The user has set the keys `given`."""
     from wwwserve.agents.git_info import source
 
     policies = [_load(name, settings) for name in settings.policy_names]
     if settings.env.front_door is None and any(policy.dispatch == "front_door" for policy in policies):
         print("a policy needs a target, so all but load balancers play behind one front door, with its rewards", file=sys.stderr)
         settings = replace(settings, env=replace(settings.env, front_door=FrontDoor()))
-    recorder = TableRecorder(settings.table_episodes)
+    if settings.alone and settings.env.front_door:
+        raise ConfigError(
+            "alone: must be false behind a front door, whose engines all have one owner, got true; "
+            "choose a scenario and policies of a market, such as env=waves policies=[ppo_node]"
+        )
+    limits = {policy.name: trained_limits(policy, settings, given) for policy in policies if settings.limits == "card"}
+    recorder = TableRecorder(settings.table_episodes, Path(settings.output or "runs"))
     by_name = {policy.name: policy for policy in _checked(policies, settings.seeds, settings.first_seed)}
     drift = DriftCheck()
 
     def begin(batch: "BatchedMarket", name: str, first_episode: int) -> OnActions:
         return drift.watch(batch, by_name[name], recorder.begin(batch, name, first_episode))
 
-    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, begin)
+    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, begin, limits=limits, alone=settings.alone)
     show(ResultsTable(evaluation))
     for name, played in evaluation.played.items():
         if "handed_over_share" in played.metrics:
             handed_over, overridden = (played.metrics[f"{kind}_share"].mean() for kind in ("handed_over", "overridden"))
             print(f"as trained, {name} handed over {handed_over:.1%} of its decisions, and limits overrode {overridden:.1%}")
+    if evaluation.alone is not None:
+        for name, played in evaluation.played.items():
+            title = f"{evaluation.scenario}: owners under {name}, {played.limits}"
+            show(owners_table(title, played.providers, evaluation.alone, vars(settings.env.reward)))
+            print(owners_summary(name, played.providers, evaluation.alone))
     drift.warn()
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
-    for path in write(evaluation, folder, config=asdict(settings), source=source()._asdict()):
+    is_served = any(seat is not None for seat in limits.values())
+    task = task_name(evaluation.scenario, vars(settings.env.limits), is_served=is_served)
+    for path in write(evaluation, folder, task, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")
     if settings.table_episodes:
-        write_tables(recorder.tables(), folder)
+        write_tables(recorder.tables, folder)
     if settings.gif:
-        record_gif(settings, _load(settings.policy_names[0], settings), settings.first_seed, Path(settings.gif))
+        seat = _seat(_load(settings.policy_names[0], settings), limits.get(policies[0].name))
+        record_gif(settings, seat, settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")
 
 

@@ -83,7 +83,10 @@ METRICS: dict[str, Metric] = {
         "reward", "`unshaped_welfare` plus consumer surplus at the weight of a credit; pricing game only", "higher"
     ),
     "duels": Metric("duels", "duels that were settled with a winner", "neither"),
-    "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
+    "gini_reward": Metric(
+        "0..1", "inequality of what owners have gained: Gini coefficient of their rewards; 0 = all equal", "neither"
+    ),
+    "gini_wealth": Metric("0..1", "Gini coefficient of credit and stake at the end, including what owners began with", "neither"),
     "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
     "unshaped_welfare": Metric("reward", "welfare by the weights of `env.reward`, even if a reward function is set", "higher"),
     "price_of_anarchy": Metric(
@@ -176,17 +179,18 @@ def measure_market(
 ) -> dict[str, float]:
     """Measure the distribution of wealth, the rewards and the offers of one network's episode.
 
-    wealth    (providers,) credits at the end, >= 0
+    wealth    (present providers,) credits at the end; the absent ones come last
     rewards   (providers,) sum over the episode; `unshaped_rewards` likewise, if a reward function has replaced them
     counters  offers_received, offers_declined, duels_won: each (providers,)
     returns   every metric of this kind; offers_declined_share is nan when nothing was offered
-    errors    ValueError for a wealth below 0 or not finite
+    errors    ValueError for a wealth that is not finite
     """
     received, queried = _total(counters["offers_received"]), _total(counters.get("queried_tokens", 0))
     return {
         "offers_declined_share": _total(counters["offers_declined"]) / received if received else math.nan,
         "cache_hit_rate": _total(counters["hit_tokens"]) / queried if queried else math.nan,
         "duels": _total(counters["duels_won"]),
+        "gini_reward": gini(np.asarray(rewards)[: np.size(wealth)]),
         "gini_wealth": gini(wealth),
         "welfare": _total(rewards),
         "unshaped_welfare": _total(rewards if unshaped_rewards is None else unshaped_rewards),
@@ -298,20 +302,22 @@ def latencies(outcomes: np.ndarray, horizon_s: float) -> Array:
     return np.where(rows["status"] == FINISHED, rows["latency_s"], np.inf)
 
 
-def gini(wealth: ArrayLike) -> float:
-    """Give the Gini coefficient: 0 when all own the same (also when all own nothing), (n - 1) / n when one owns all.
+def gini(values: ArrayLike) -> float:
+    """Give the Gini coefficient: half the mean difference of all pairs, over the mean of the absolute values.
 
-    wealth  (providers,) >= 0
-    errors  ValueError for a value below 0 or not finite
+    Without negative values, that is the usual one. It is 0 when all are equal, also at 0, and at most (n - 1) / n.
+
+    values  (providers,)
+    errors  ValueError for a value that is not finite
     """
-    owned = np.sort(np.asarray(wealth, np.float64))
-    if not owned.size or not np.isfinite(owned).all() or owned[0] < 0:
-        raise ValueError(f"gini: wealth must hold finite values >= 0, got {owned[:5].tolist()}")
-    total, count = float(owned.sum()), owned.size
+    ordered = np.sort(np.asarray(values, np.float64))
+    if not ordered.size or not np.isfinite(ordered).all():
+        raise ValueError(f"gini: values must be finite, got {ordered[:5].tolist()}")
+    total, count = float(np.abs(ordered).sum()), ordered.size
     if total == 0:
         return 0.0
     rank = np.arange(1, count + 1)
-    return max(0.0, float(((2 * rank - count - 1) * owned).sum() / (count * total)))
+    return max(0.0, float(((2 * rank - count - 1) * ordered).sum() / (count * total)))
 
 
 def _is_prompt(rows: np.ndarray) -> NDArray[np.bool_]:

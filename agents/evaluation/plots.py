@@ -3,6 +3,7 @@
 import csv
 import io
 import math
+import textwrap
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -59,7 +60,8 @@ def draw(evaluation: Evaluation, path: Path) -> Path:
     _wealth(right, evaluation, _protagonist(evaluation))
     for axes in figure.axes:
         _plain_frame(axes)
-    figure.suptitle(f"{evaluation.scenario}: {evaluation.seeds} seeds of {evaluation.horizon_s:g} s", fontsize=13, color=INK)
+    title = f"{evaluation.scenario}: {evaluation.seeds} seeds of {evaluation.horizon_s:g} s, {evaluation.limits}"
+    figure.suptitle(textwrap.fill(title, 150), fontsize=13, color=INK)
     save(figure, path)
     return path
 

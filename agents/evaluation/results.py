@@ -13,7 +13,7 @@ from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 from rich.table import Table
 from rich.text import Text
 
-from wwwserve.agents.evaluation import statistics
+from wwwserve.agents.evaluation import owners, statistics
 from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.statistics import Estimate
 from wwwserve.agents.policies.registry import HINDSIGHT
@@ -40,6 +40,7 @@ SHOWN = (
 )
 _BUYER_COLUMNS = {"price": ".3f", "demand_served": ".3f", "consumer_surplus": ",.0f", "profit": ",.0f"}
 
+NO_LIMITS = "without limits"
 WIDTH = 160
 """Width of tables when the output is not a terminal."""
 
@@ -56,11 +57,12 @@ class PolicyResult:
     agent_steps: int | None  # decisions in all stages of its training; None for policies without training
     metrics: Mapping[str, Array]  # name -> (seeds,); nan: the episode gives no such value
     curve: Array  # (seeds, thresholds) SLO attainment
-    latencies_s: tuple[Array, ...]  # one a seed: of every due request, unless a warning says otherwise; inf: no answer
+    latencies_s: tuple[Array, ...]  # one a seed: of every due request, or every nth in a large evaluation; inf: no answer
     over_time: Array  # (seeds, bins) mean latency of the requests that arrived in each part of the episode; nan: none did
     wealth: Array  # (times, seeds, providers) credits
     providers: Mapping[str, Array]  # accounts, counters and metrics of each at the end, name -> (seeds, providers)
     learned_quote: bool = False
+    limits: str = NO_LIMITS  # under which it has played, in words
 
     @property
     def is_active(self) -> NDArray[np.bool_]:
@@ -82,6 +84,15 @@ class Evaluation:
     slo: float  # the scenario's own SLO on the axis of the thresholds
     times_s: Array  # (times,) of wealth
     played: Mapping[str, PolicyResult]
+    alone: Array | None = None  # (seeds, providers) rewards if all owners stay alone
+
+    @property
+    def limits(self) -> str:
+        """Say under which limits the policies have played, by name if those differ."""
+        names: dict[str, list[str]] = {}
+        for name, played in self.played.items():
+            names.setdefault(played.limits, []).append(name)
+        return next(iter(names)) if len(names) == 1 else "; ".join(f"{', '.join(some)} {limits}" for limits, some in names.items())
 
     @property
     def is_elastic(self) -> bool:
@@ -232,6 +243,7 @@ class ResultsTable:
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Give the title, the tables and the comparisons, as rich asks for them."""
         yield from self._tables(options)
+        yield Text(f"Played: {self.evaluation.limits}")
         if note := quote_note(name for name, result in self.evaluation.played.items() if result.learned_quote):
             yield Text(note)
 
@@ -328,6 +340,7 @@ def to_json(evaluation: Evaluation, **more: Any) -> dict[str, Any]:
         "first_seed": evaluation.first_seed,
         "seeds": evaluation.seeds,
         "horizon_s": evaluation.horizon_s,
+        "limits": evaluation.limits,
         "statistic": "interquartile mean over seeds, [point, low, high] of the 95 % interval",
         "metrics": {name: metric._asdict() for name, metric in METRICS.items()},
         "thresholds": {"values": evaluation.thresholds.tolist(), "unit": "SLO" if evaluation.relative else "s"},
@@ -356,13 +369,18 @@ def _policy_json(evaluation: Evaluation, played: PolicyResult) -> dict[str, Any]
         "dispatch": played.dispatch,
         "agent_steps": played.agent_steps,
         "learned_quote": played.learned_quote,
+        "limits": played.limits,
         **compared,
         "probability_of_improvement": {
             other: {metric: rounded(evaluation.improvement(played.name, other, metric)) for metric in played.metrics}
             for other in compared["difference"]
         },
         "per_seed": {name: _plain(values) for name, values in played.metrics.items()},
-        "per_provider": {name: _plain(values.mean(axis=0)) for name, values in played.providers.items()},
+        "per_provider": {
+            name: _plain(values.mean(axis=0)) for name, values in played.providers.items() if name not in owners.BOOKS
+        },
+        "owners": owners.by_owner(played.providers, evaluation.alone),
+        "against_alone": None if evaluation.alone is None else owners.against_alone(played.providers, evaluation.alone),
     }
 
 

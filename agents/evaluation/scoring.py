@@ -1,6 +1,7 @@
 """Scores policies in the seats of a market. Every command, report and study that needs a policy's figures calls `score`."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from itertools import cycle, groupby
 from typing import Any
@@ -12,12 +13,14 @@ from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.episodes import (
     OnBatch,
     Trajectory,
+    batch_size,
     evaluation_of,
     join_results,
-    latency_stride,
     make_batch,
+    picture_strides,
     play_episodes,
     seed_chunks,
+    split_evenly,
 )
 from wwwserve.agents.evaluation.results import Evaluation
 from wwwserve.agents.policies.interface import card_of
@@ -171,11 +174,12 @@ def score(
     on_install: OnInstall | None = None,
     on_step: Callable[[], None] | None = None,
 ) -> Scores:
-    """Play the first `episodes` of a seed, or a range of them as one batch.
+    """Play the first `episodes` of a seed, or a range of them as one chunk, in batches that fit in memory.
 
     seats    of all providers; several take turns
     own      provider -> its own seat. Only the first provider's limits may differ from those of `seats`
     record   also measure each request, for `Scores.evaluation`
+    on_step  is called as often as an episode has steps, for each of the `seed_chunks`
     errors   ConfigError for actions that the market refuses, and under `record` for an episode without a due request
     """
     others = [seats] if isinstance(seats, str) or not isinstance(seats, Sequence) else list(seats)
@@ -190,18 +194,36 @@ def score(
     def prepare(market: BatchedMarket) -> Callable[[], None] | None:
         if first is not None and rest is not None and market.scenario.limits.target_attainment:  # local_only has none
             _seat_limits(market, simulation.env.limits, first, rest)
-        return (on_install and on_install(market, policy)) or on_step
+        return on_install(market, policy) if on_install else None
 
     chunks = [episodes] if isinstance(episodes, range) else seed_chunks(served, episodes)
-    stride = latency_stride(served, sum(map(len, chunks))) if record else 1
+    strides = picture_strides(served, sum(map(len, chunks))) if record else (1, 1)
+    has_log = record or served.env.buyers is not None
+    size = batch_size(served, policy, record=has_log) if len(chunks[0]) > 1 else 1
     parts: list[Scores] = []
+
+    def play(batch: range, reports_progress: Iterator[bool]) -> Scores:
+        def after_step(actions: np.ndarray) -> None:
+            if on_actions:
+                on_actions(actions)
+            if on_step and next(reports_progress):
+                on_step()
+
+        with closing(make_batch(served, policy, seed, batch, record=has_log)) as market:
+            on_actions = on_batch(market, policy.name, batch.start) if on_batch else None
+            trajectory = play_episodes(market, policy, None, after_step, on_install=prepare)
+            policy.detach()
+            first = parts[0].recorded if parts else None
+            recorded = evaluation_of(market, policy, trajectory, seed, first, strides) if record else None
+            return replace(Scores.of(market, trajectory), recorded=recorded)
+
     for chunk in chunks:
-        market = make_batch(served, policy, seed, chunk, record=record or served.env.buyers is not None)
-        on_actions = on_batch(market, policy.name, chunk.start) if on_batch else None
-        trajectory = play_episodes(market, policy, None, on_actions, on_install=prepare)
-        recorded = evaluation_of(market, policy, trajectory, seed, parts[0].recorded if parts else None, stride) if record else None
-        parts.append(replace(Scores.of(market, trajectory), recorded=recorded))
-        del market, on_actions  # before the next one takes its memory
+        batches, go_back = split_evenly(chunk, size), policy.bookmark()
+        reports_progress = cycle([batch is batches[0] for batch in batches])
+        for batch in batches:
+            go_back((batch.start - chunk.start) / len(batch))
+            parts.append(play(batch, reports_progress))
+        policy.bookmark()(0.0)  # its next batch is behind no other
     return _joined(parts)
 
 

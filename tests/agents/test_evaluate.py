@@ -193,10 +193,12 @@ def test_policies_of_the_same_name_are_told_apart_by_their_folders(tmp_path: Pat
     assert list(json.loads((tmp_path / "evaluation.json").read_text())["policies"]) == names
 
 
-def test_absent_providers_do_not_count_in_the_gini_of_wealth(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert play("paper").played["paper"].metrics["gini_wealth"].all()
+@pytest.mark.parametrize("metric", ["gini_wealth", "gini_reward"])
+def test_absent_providers_do_not_count_in_inequality(monkeypatch: pytest.MonkeyPatch, metric: str) -> None:
+    monkeypatch.setattr(SmallMarket, "latency_penalties", np.arange(3.0), raising=False)  # so that rewards differ
+    assert play("paper").played["paper"].metrics[metric].all()
     monkeypatch.setattr(SmallMarket, "present", lambda market: np.ones(market.networks, int), raising=False)
-    assert not play("paper").played["paper"].metrics["gini_wealth"].any()
+    assert not play("paper").played["paper"].metrics[metric].any()
 
 
 def test_deterministic_policies_take_their_most_probable_levels(tmp_path: Path) -> None:

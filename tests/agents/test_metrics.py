@@ -96,8 +96,8 @@ def test_gini_is_zero_when_all_own_the_same_and_near_one_when_one_owns_all() -> 
     assert metrics.gini([5.0] * 7) == 0.0
     assert metrics.gini([0.0] * 4) == 0.0
     assert metrics.gini([0.0, 0.0, 0.0, 8.0]) == pytest.approx(0.75)
-    with pytest.raises(ValueError, match="finite values >= 0"):
-        metrics.gini([1.0, -2.0])
+    with pytest.raises(ValueError, match="must be finite"):
+        metrics.gini([1.0, math.inf])
 
 
 @st.composite
@@ -242,6 +242,7 @@ def test_the_markets_own_figures_are_sums_over_its_providers(told: list[tuple[in
     found = metrics.measure_market(wealth=[1.0] * len(told), rewards=rewards, counters=counters)
     share = sum(declined) / sum(received) if sum(received) else math.nan
     expected = {"offers_declined_share": share, "duels": sum(won), "gini_wealth": 0.0, "welfare": sum(rewards)}
+    expected["gini_reward"] = metrics.gini(rewards)
     expected |= {"cache_hit_rate": math.nan, "unshaped_welfare": sum(rewards)}
     assert found == pytest.approx(expected, nan_ok=True)
 

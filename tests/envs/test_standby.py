@@ -25,6 +25,14 @@ def test_without_the_term_the_host_pays_nearly_all(tmp_path):
     assert outlays(tmp_path, **{"market.standby": 0}).max() > 0.85
 
 
+def test_the_charge_counts_in_earnings_and_spending_but_not_in_revenue(tmp_path):
+    market = Market(tmp_path, *(owner("l40s", 1.5, rate) for rate in RATES))
+    market.after(60)
+    books = market.batch.books()
+    assert (books["earnings"] - books["spending"])[0] == pytest.approx(400 * market.income, abs=1e-6)
+    assert books["earnings"].sum() > 2 * market.batch.trade()["revenue"].sum()
+
+
 def test_the_charge_changes_no_dispatch(tmp_path):
     owners = [owner("l40s", 1.5, 1.5), owner("l40s", 1.2, 0.3), owner("a100", 2.7, 2.0)]
     markets = [Market(tmp_path, *owners, settings={"market.standby": term, "env.limits.make_or_buy": True}) for term in (0, 1)]
