@@ -45,6 +45,7 @@ from wwwserve.market.rng import derive_key
 from wwwserve.reserve_model import LEARNED, load_reserve
 from wwwserve.reward_parts import RewardParts
 from wwwserve.step_hook import restore_hook
+from wwwserve.type_hints import quote_hints
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
 PART_NAMES = ("attained", "missed", "wealth", "energy")
@@ -453,6 +454,8 @@ class BatchedMarket:
             _repeat_failure(self._choice, Offer(*self.records.chooser["failed_on"][index].tolist()))
 
     def _as_rows(self, actions: NDArray[Any]) -> NDArray[np.int64]:
+        if actions.shape == (len(self._masks), len(self.action_names)) and actions.dtype == np.int64 and actions.flags.carray:
+            return actions
         heads = actions.size / self._rewards.size
         if heads not in (len(ACTION_NAMES), len(self.action_names)) or actions.dtype.kind not in "iu":
             want = (self.networks, self.providers, len(self.action_names))
@@ -733,6 +736,8 @@ class BatchedMarket:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
         self._compile_if_due()
         attributes = {"view_arrays": self.view_arrays, "is_restored": self.is_restored.copy()}
+        for function in self._reward_function, self._payment_rule, self._choice, *(one.function for one in self._quotes.values()):
+            quote_hints(function)  # for cloudpickle
         return _revive, (self._made_of, self._copy_tables(), self._quotes, self._limits, self.supervisor), attributes
 
     def copy_without_record(self) -> "BatchedMarket":
