@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
-from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Annotated
@@ -80,7 +79,6 @@ def play(settings: Settings, columns: Mapping[str, Peers]) -> dict[tuple[str, st
     cells = list(product(settings.policies, columns))
     drift, rewards = DriftCheck(), {}
     with progress_bar("crossplay", len(cells) * len(seed_chunks(settings, settings.seeds)) * settings.env.steps) as advance:
-        watch = partial(drift.watch, callback=advance)
         for row, column in cells:
             rewards[row, column] = columns[column].rewards(
                 None if row == column else row,
@@ -88,7 +86,8 @@ def play(settings: Settings, columns: Mapping[str, Peers]) -> dict[tuple[str, st
                 settings.first_seed,
                 owners=settings.focal,
                 others=settings.policies if column == MIXED else (),
-                on_install=watch,
+                on_install=drift.watch,
+                on_step=advance,
             )
     drift.warn()
     return rewards

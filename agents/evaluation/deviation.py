@@ -1,6 +1,6 @@
 """Owners that leave the policy of their peers. `crossplay` and `exploit` both play this game, so their figures agree."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -43,6 +43,7 @@ class Peers:
         owners: Sequence[int] = (0,),
         others: Sequence[str] = (),
         on_install: OnInstall | None = None,
+        on_step: Callable[[], None] | None = None,
     ) -> Array:
         """Return the mean reward of some owners in each episode. With None, they stay with their peers' policy.
 
@@ -50,7 +51,7 @@ class Peers:
         """
         own = {} if policy is None else dict.fromkeys(owners, self.seat.with_policy(policy if others else self._quoting(policy)))
         peers = [replace(self.seat, policy=other) for other in others] or self.seat
-        scores = score(self.simulation, peers, episodes, seed, own=own, on_install=on_install)
+        scores = score(self.simulation, peers, episodes, seed, own=own, on_install=on_install, on_step=on_step)
         return np.asarray(scores.rewards[:, list(owners)].mean(axis=1))
 
     def _quoting(self, policy: PolicyLike) -> LoadedPolicy:

@@ -66,16 +66,14 @@ def verify(entry: Entry) -> str:
     returns   what was found, in a line
     errors    PolicyError when the file is damaged or of another layout, or when the score is not that of the card
     """
-    from wwwserve.agents.evaluation.evaluate import run_episodes
+    from wwwserve.agents.evaluation.scoring import score
 
     if entry.score is None:
         raise PolicyError(f"{entry.folder / CARD_FILE}: has no {METRIC} in {entry.home}; train it again, which evaluates it")
     first_seed, seeds = entry.card["seeds"]["evaluation"]
     who = load_trained(entry.folder, sample_seed=first_seed)
     market = _simulation(entry, who.observation_version)
-    market = replace(market, env=market.env.for_evaluation())
-    batch = market.batch(networks=seeds, seed=first_seed, record=True, autoreset=False)
-    found = estimate(run_episodes(batch, who, first_seed).played[who.name].metrics[METRIC])
+    found = estimate(score(market, who, seeds, first_seed, record=True).evaluation.played[who.name].metrics[METRIC])
     summary = f"{METRIC} {cell(found, '.3f')} over {seeds} episodes, the card says {cell(entry.score, '.3f')}"
     if not entry.score.low <= found.point <= entry.score.high:
         raise PolicyError(

@@ -187,7 +187,7 @@ class Twin:
         """Return the latency of each request if none is given up. One that has not ended counts until the end of the replay."""
         market = self._market(policy, record=True, gives_up=False)
         deque(_steps(market, policy), maxlen=0)
-        log = market.outcomes()
+        log = market.outcomes(copy=False)
         return np.where(log["status"] == 1, log["latency_s"], self._scenario.horizon_s - log["arrival_s"])
 
     def play(self, policy: LoadedPolicy, *, has_floor: bool = True) -> Score:
