@@ -49,7 +49,6 @@ from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.exploit.run import _target_of
 from wwwserve.agents.policies.registry import total_steps
 from wwwserve.agents.training.cli import main as train_command
-from wwwserve.agents.training.cli import resumed
 from wwwserve.conf import flatten, read_yaml
 from wwwserve.envs.demand import traces
 from wwwserve.plan import node_folder
@@ -183,7 +182,7 @@ def test_a_policy_has_the_same_quote_weights(release: Path, case: str, expected:
 @each_of("runs")
 @trains
 def test_a_stored_run_continues(release: Path, case: str, expected: dict) -> None:
-    run = configure(RunConfig, resumed([f"resume={case}", f"agents.steps={expected['steps']}"]))
+    run = configure(RunConfig, [f"resume={case}", f"agents.steps={expected['steps']}"])
     folder = next(folder for folder in (Path(case), *Path(case).parents) if (folder / "config.yaml").is_file())
     assert run.env.name == read_yaml(folder / "config.yaml")["env"]["name"]
     for key, value in expected.get("settings", {}).items():
@@ -234,7 +233,7 @@ def test_a_node_starts_on_its_data_and_keeps_every_credit(release: Path) -> None
 @data_of("0.1.0")
 @trains
 def test_a_run_is_resumed_where_it_stopped(release: Path) -> None:
-    run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
+    run = configure(RunConfig, ["resume=run", "agents.steps=9000"])
     assert (run.agents.copies, run.agents.whiten, run.agents.epochs, run.market.most_losses) == (1, False, 6, 0), "as it was"
     result = train(run, release / "more")
     assert f"\n{6144 + 768}," in (release / "more" / "metrics.csv").read_text(), "the first iteration after 6,144 agent-steps"
@@ -460,7 +459,7 @@ def assert_all_pairs_trade(**urls):
 @pytest.mark.parametrize(("source", "step"), [("lengths_run", 768), ("lengths_run/replaced/2027-01-01_05-17-35", 384)])
 @trains
 def test_a_run_continues_without_its_scenario_file_log_and_warm_start(release, source, step):
-    run = configure(RunConfig, resumed([f"resume={source}", "agents.steps=960"]))
+    run = configure(RunConfig, [f"resume={source}", "agents.steps=960"])
     assert run.env.workloads == scenario("lengths_run/kept/card.yaml").workloads
     assert train(run, release / "more").agent_steps == 960
     earlier, rows = (csv.DictReader(Path(folder, "metrics.csv").read_text().splitlines()) for folder in (source, "more"))
@@ -657,7 +656,7 @@ def test_resume_auto_refuses_a_run_that_has_read_other_demand(release, capfd):
 def test_a_run_that_continues_without_a_search_keeps_the_quote_in_its_checkpoint(release):
     quote = load("./kept").quote
     shutil.rmtree("kept")
-    result = train(configure(RunConfig, resumed(["resume=longer", "agents.steps=7296", "quote_search.share=0"])))
+    result = train(configure(RunConfig, ["resume=longer", "agents.steps=7296", "quote_search.share=0"]))
     assert (result.agent_steps, load(result.policy).quote) == (7296, quote)
 
 
@@ -774,7 +773,7 @@ def test_resume_auto_continues_the_quote_search_of_an_exported_policy_with_the_f
 @data_of("0.15.0")
 @trains
 def test_a_checkpoint_without_weights_keeps_its_quote(release):
-    result = train(configure(RunConfig, resumed([f"resume={STOPPED_SEARCH}", "quote_search.share=0"])))
+    result = train(configure(RunConfig, [f"resume={STOPPED_SEARCH}", "quote_search.share=0"]))
     assert read_yaml(result.policy / "card.yaml")["quote_weights"]["miss_chance"] == pytest.approx(0.6187, abs=1e-4)
 
 
@@ -798,7 +797,7 @@ def test_a_finished_sweep_shows_its_stored_score_and_trains_nothing(release, cap
 def test_a_finished_run_is_evaluated_again_with_its_quote_and_its_owners_gain(release, monkeypatch):
     monkeypatch.setattr("wwwserve.agents.training.config.run_settings.FEW_EPISODES", 2)  # for the 16 episodes of that release
     quote = load("sweep/0_/limited").quote
-    result = train(configure(RunConfig, resumed(["resume=sweep/0_", "eval_seeds=2", "quote_search.share=0"])), release / "again")
+    result = train(configure(RunConfig, ["resume=sweep/0_", "eval_seeds=2", "quote_search.share=0"]), release / "again")
     assert load(result.policy).quote == quote
     *_, evaluation = csv.DictReader(Path("again/metrics.csv").read_text().splitlines())
     assert float(evaluation["eval/owner_gain"]) == pytest.approx(139, abs=1), "0.15.0 found 129, under unequal limits"
@@ -1072,7 +1071,7 @@ def test_a_run_of_the_default_node_continues_with_all_its_settings(release):
 
     before = dict(flatten(read_yaml(Path("runs/node/config.yaml"))))
     with pytest.raises(FirstUpdateError) as update:
-        train(configure(RunConfig, resumed(["resume=runs/node"])), release / "more", watch=stop)
+        train(configure(RunConfig, ["resume=runs/node"]), release / "more", watch=stop)
     step, rate = update.value.args
     assert step > 10_752 and rate == pytest.approx(0.002366, abs=1e-6)
     after = dict(flatten(read_yaml(Path("more/config.yaml"))))

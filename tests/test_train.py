@@ -150,19 +150,10 @@ def test_a_multirun_checks_each_choice_once_not_each_combination() -> None:
     assert {run.agents.name for run in runs} == {"ppo", "paper"} and {run.market.duel_rate for run in runs} == {0.1, 0.2, 0.3}
 
 
-def test_resume_brings_back_the_settings_of_the_run_and_new_ones_win(tmp_path: Path) -> None:
-    (tmp_path / ".hydra").mkdir()
-    (tmp_path / ".hydra" / "overrides.yaml").write_text("- ++seed=3\n- agents=maskable_ppo\n- ++resume=older\n")
-    overrides = ["seed=4", f"resume={tmp_path}"]
-    assert cli.resumed(overrides) == ["agents=maskable_ppo", *overrides]
-
-
-def test_a_run_that_was_not_started_from_the_command_line_is_resumed_with_its_settings_or_not_at_all(tmp_path: Path) -> None:
+def test_a_run_with_damaged_settings_is_refused(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text("env: {}\n")
-    with pytest.raises(ConfigError, match=r"has no \.hydra/overrides\.yaml"):
-        cli.resumed([f"resume={tmp_path}"])
-    overrides = ["env=tiny", "agents=ppo", f"resume={tmp_path}"]
-    assert cli.resumed(overrides) == overrides
+    with pytest.raises(ConfigError, match=r"config\.yaml: agents is missing"):
+        configure(program.RunConfig, [f"resume={tmp_path}"])
 
 
 @pytest.mark.slow

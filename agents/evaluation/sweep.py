@@ -1,6 +1,5 @@
 """Compares the variants of a sweep over their training seeds."""
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -15,13 +14,18 @@ from wwwserve.agents.evaluation import marl_eval
 from wwwserve.agents.evaluation.results import Array, quote_note, show
 from wwwserve.agents.evaluation.statistics import cell, difference_over_runs, mean_over_runs
 from wwwserve.agents.evaluation.trained_game import describe_stored_limits
-from wwwserve.agents.evaluation.variants import variants_of
+from wwwserve.agents.evaluation.variants import finished_runs, variants_of
 from wwwserve.agents.policies.registry import has_quote_weights
 from wwwserve.atomic_io import write_results
 
 _WEIGHTS = ("slo_met", "slo_missed", "credit", "token_cost", "gpu_cost", "gpu_cost_spread")
 """Of `env.reward`: those that define the plain welfare."""
-_MEANS = {"attainment": ("attainment", ".1%"), "gpu_cost": ("GPU cost", ".0%"), "latency_s_mean": ("latency (s)", ".1f")}
+_MEANS = {
+    "attainment": ("attainment", ".1%"),
+    "slo_attainment": ("SLO attainment", ".1%"),  # in place of the first, which runs up to 0.17.0 lack
+    "gpu_cost": ("GPU cost", ".0%"),
+    "latency_s_mean": ("latency (s)", ".1f"),
+}
 """Heading and format of the metrics that stand beside the welfare, where all runs have them."""
 
 
@@ -96,15 +100,9 @@ def report_sweep(folder: Path) -> None:
 
 
 def read_variants(folder: Path) -> Variants:
-    files = sorted(folder.glob("*/evaluation.json"), key=lambda file: _position(file.parent))
-    runs = [_Run(file.parent, json.loads(file.read_bytes())) for file in files]
+    runs = [_Run(*run) for run in finished_runs(folder).items()]
     variants = variants_of([run.stored["config"] for run in runs])
     return {label or runs[indices[0]].subject: [runs[index] for index in indices] for label, indices in variants.items()}
-
-
-def _position(run: Path) -> int:
-    number = run.name.partition("_")[0]
-    return int(number) if number.isdecimal() else -1
 
 
 def _compared(variants: Variants) -> tuple[bool, dict[Path, dict[str, Any]]]:
@@ -131,7 +129,8 @@ def sweep_table(variants: Variants) -> Table:
     """The condition is that with which each run has ended, if all have the same."""
     is_served, metrics = _compared(variants)
     episodes = min(len(one["welfare"]) for one in metrics.values())
-    means = [name for name in _MEANS if all(None not in one.get(name, [None]) for one in metrics.values())][:2]
+    means = [name for name in _MEANS if all(None not in one.get(name, [None]) for one in metrics.values())]
+    means = [name for name in means if name != "slo_attainment" or "attainment" not in means][:2]
 
     def values(runs: Sequence[_Run], metric: str) -> Array:
         return np.array([metrics[run.folder][metric] for run in runs])

@@ -2,16 +2,34 @@
 
 import json
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
+from wwwserve.agents.training.stored.former_settings import completed
 from wwwserve.conf import flatten
 
 _OF_ONE_RUN = ("seed", "name", "resume", "output", "tracking")
 
 
+def finished_runs(sweep: Path) -> dict[Path, dict[str, Any]]:
+    """Return the evaluation.json of each run of a sweep, in its order. Of runs with equal settings and seed, the latest counts."""
+    files = sorted(sweep.glob("*/evaluation.json"), key=lambda file: (_position(file.parent), file))
+    runs = {file.parent: json.loads(file.read_bytes()) for file in files}
+    latest = {}
+    for file in sorted(files, key=lambda file: file.stat().st_mtime_ns):
+        config = runs[file.parent].get("config") or {"folder": str(file)}
+        latest[config.get("seed"), frozenset(_leaves(config).items())] = file.parent
+    return {folder: stored for folder, stored in runs.items() if folder in latest.values()}
+
+
+def _position(run: Path) -> int:
+    number = run.name.partition("_")[0]
+    return int(number) if number.isdecimal() else -1
+
+
 def variants_of(configs: Sequence[Mapping[str, Any]]) -> dict[str, list[int]]:
     """Return the indices of each variant's runs, by the settings that tell it from the others. A lone variant has the name ""."""
-    settings = [dict(_leaves({key: value for key, value in config.items() if key not in _OF_ONE_RUN})) for config in configs]
+    settings = list(map(_leaves, configs))
     keys = dict.fromkeys(key for one in settings for key in one)
     differing = [key for key in keys if len({one.get(key) for one in settings}) > 1]
     choices = [key for key in differing if key.count(".") == 1 and key.endswith(".name")]  # of env, market or agents
@@ -25,11 +43,17 @@ def variants_of(configs: Sequence[Mapping[str, Any]]) -> dict[str, list[int]]:
     return dict(zip(labels, variants.values(), strict=True))
 
 
-def _leaves(config: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Write each value as on the command line. The groups of providers count one by one."""
-    env = dict(config.get("env") or {})
+def _leaves(config: Mapping[str, Any]) -> dict[str, str]:
+    """Write the values that all runs of a variant share as on the command line. The groups of providers count one by one."""
+    shared = {key: value for key, value in completed(config).items() if key not in _OF_ONE_RUN}
+    env = dict(shared.get("env") or {})
     env["providers"] = dict(enumerate(env.get("providers", ())))
-    return [
-        (key, value if isinstance(value, str) else json.dumps(value, separators=(",", ":"), default=str))
-        for key, value in flatten({**config, "env": env})
-    ]
+    return {
+        key: value if isinstance(value, str) else json.dumps(_whole(value), separators=(",", ":"))
+        for key, value in flatten({**shared, "env": env})
+    }
+
+
+def _whole(value: Any) -> Any:
+    """A value that a former release lacked may be 0 where today's is 0.0."""
+    return int(value) if isinstance(value, float) and value.is_integer() else value

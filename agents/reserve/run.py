@@ -23,7 +23,7 @@ from wwwserve.agents.training.config.run_config import RunConfig
 from wwwserve.agents.training.config.settings import ReserveLearner
 from wwwserve.agents.training.reporting.tracker import Tracker, wandb_run
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.agents.training.stored.command import AUTO
 from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation

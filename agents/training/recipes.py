@@ -22,7 +22,7 @@ from wwwserve.agents.training.config.settings import (
     SB3Learner,
 )
 from wwwserve.agents.training.reporting.tracker import Tracker
-from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.agents.training.stored.command import AUTO
 from wwwserve.conf import ConfigError
 from wwwserve.conf.unused import Unused
 from wwwserve.envs.config_files import Simulation, scenario

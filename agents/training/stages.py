@@ -1,6 +1,6 @@
 """The stages of a run, in order. `train_policy` is the default run."""
 
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,9 +15,8 @@ from wwwserve.agents.training.reporting.baselines import Baselines, evaluating_b
 from wwwserve.agents.training.reporting.outputs import publish, report, report_scores, store
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import Result
-from wwwserve.agents.training.stored.resume import AUTO, WARM_START_COPY, earlier_folder
-from wwwserve.agents.training.stored.run_state import store_settings
-from wwwserve.agents.training.stored.stored_defaults import store_given_keys
+from wwwserve.agents.training.stored.command import AUTO
+from wwwserve.agents.training.stored.run_state import WARM_START_COPY
 from wwwserve.atomic_io import write_whole
 
 if TYPE_CHECKING:
@@ -57,8 +56,6 @@ class Start:
 def learn_export_evaluate(
     run: RunConfig, folder: Path, tracker: Tracker, resumed: "Checkpoint | None", command: str | None
 ) -> Result:
-    store_settings(folder, asdict(run), earlier_folder(run.resume, folder) if run.resume else None)
-    store_given_keys(run, folder)
     start, recipe = Start(run, folder, resumed, command), recipe_of(run)
     if isinstance(recipe, PolicyRecipe):
         return train_policy(recipe, start, tracker)

@@ -6,6 +6,7 @@ command goes on with a search that was stopped, or joins one that runs.
 
 import json
 import shlex
+import sqlite3
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -13,23 +14,32 @@ from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
-
-from omegaconf import OmegaConf
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 from wwwserve.agents.jobs import digest, resumable
 from wwwserve.agents.training.config.defaults import Defaults
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.run import RunConfig, train
+from wwwserve.agents.training.stored.changes import changed_settings, value_at
+from wwwserve.agents.training.stored.command import (
+    choices_in,
+    command_records,
+    extended,
+    is_same_command,
+    resume_path,
+    values_in,
+)
+from wwwserve.agents.training.stored.former_settings import plain, unrecorded_defaults
+from wwwserve.agents.training.stored.from_python import given_record
 from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
-from wwwserve.agents.training.stored.resume import changed_settings, resume_path, with_stored_settings
+from wwwserve.agents.training.stored.resume import Continued
 from wwwserve.agents.training.stored.run_state import locked, store_settings, write_variant
-from wwwserve.agents.training.stored.stored_defaults import store_given_keys, stored_defaults, unrecorded_defaults, with_values
-from wwwserve.conf import ConfigError, flatten
+from wwwserve.atomic_io import write_whole
+from wwwserve.conf import FOLDER, ConfigError, Layers, names, read_yaml
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import as_overrides, configure, key_of
-from wwwserve.conf.stored_lengths import continuing
+from wwwserve.conf.compose import as_overrides, configure, given_keys, key_of
 from wwwserve.conf.stored_run import StoredRun
+from wwwserve.games import game_of
 from wwwserve.market.market_config import Range
 from wwwserve.packages import install_command
 
@@ -42,6 +52,8 @@ EXAMPLES = {
     "env=tiny agents.steps=20_000 'space={agents.gamma: {low: 0.9, high: 0.99}}'": "a custom search space",
 }
 STUDY_FILE = "study.db"
+SEARCHES = "runs/tune"
+"""The default of `folder`."""
 TICKS = 20
 """Parts of a trial after which it may be pruned."""
 _WORKER_SEED_OFFSET = 1_000_003
@@ -82,10 +94,10 @@ class Search(RunConfig):
     folder: str
     space: dict[str, Span]
 
-    @staticmethod
-    def complete_overrides(overrides: Sequence[str]) -> Sequence[str]:
-        """Add nothing: each trial restores the settings of a resumed run itself."""
-        return overrides
+    @classmethod
+    def from_stored(cls, _overrides: Sequence[str]) -> Self | None:
+        """Continue no run: each trial restores the settings of a resumed one itself."""
+        return None
 
     def __post_init__(self, defaults: Defaults | None) -> None:  # type: ignore[override]
         super().__post_init__(defaults)
@@ -95,39 +107,81 @@ class Search(RunConfig):
             raise ValueError("space must name at least one setting")
 
 
+_SEARCH_KEYS = {field.name for field in fields(Search)} - {field.name for field in fields(RunConfig)}
+
+
 @resumable
 def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
     overrides = parser("wwwserve tune", ABOUT, EXAMPLES, "tune").parse_args(arguments).overrides
-    if any(override.startswith("space=") for override in overrides):
-        overrides = ["~space", *overrides]  # replaces the space of the file, into which Hydra would merge it
+    of_train = [override for override in overrides if not _is_of_search(override)]
     folder = resume_path(overrides)
-    if folder and (folder / STUDY_FILE).exists():
-        overrides = [override for override in overrides if key_of(override) != "resume"]
+    if folder and ((folder / STUDY_FILE).exists() or "space" in StoredRun(folder).settings):
+        overrides, of_train = ([line for line in lines if key_of(line) != "resume"] for lines in (overrides, of_train))
     else:
-        folder = _earlier_search(overrides)
-    with continuing(folder and _first_trial(folder), folder):
-        if folder:
-            overrides = _with_settings_of(folder, overrides)
-        search = configure(Search, overrides, "tune")
+        folder = _search_with_command(overrides)
+    if folder is None:
+        search = _composed(overrides)
+        folder = _search_with_settings(search, overrides)
+    if folder:
+        overrides = extended(StoredRun(folder), overrides)
+        search = _continued(folder, of_train, overrides) if _first_trial(folder) else _composed(overrides)
         of_train = [override for override in overrides if not _is_of_search(override)]
-        for end in (0, -1):
-            ends = {key: json.dumps((span.choices or [span.low, span.high])[end]) for key, span in search.space.items()}
-            configure(RunConfig, [*of_train, *(f"{key}={value}" for key, value in ends.items())])
-    study = tune(search, of_train, folder)
+    for end in (0, -1):
+        ends = [f"{key}={json.dumps((span.choices or [span.low, span.high])[end])}" for key, span in search.space.items()]
+        _trial_settings(search, folder, of_train, ends)
+    folder = folder or _folder_of(search)
+    with _first_free_lock(_again_and_again(folder / ".locks" / "setup")):
+        _store(search, folder, overrides)
+    with _naming_study(folder):
+        study = tune(search, of_train, folder)
     try:
         best = study.best_trial
     except ValueError:
         print("no trial finished; widen the space, or raise prune_from")
         return 1
     print(f"best: trial {best.number}, with a score of {best.value:,.3f} ({search.scored_metric}) on the validation seeds")
-    print(shlex.join(["wwwserve", "train", *of_train, *best.user_attrs["drawn"]]))
+    command = _reproducing(folder / f"trial_{best.number:03}", [*of_train, *best.user_attrs["drawn"]])
+    print(shlex.join(["wwwserve", "train", *command]))
     return 0
 
 
+@contextmanager
+def _naming_study(folder: Path) -> Iterator[None]:
+    """Turn SQLite's errors, such as a full disk, into the OSError after which the same command continues."""
+    try:
+        yield
+    except Exception as error:
+        cause: BaseException | None = error
+        while cause and not isinstance(cause, sqlite3.OperationalError):
+            cause = cause.__cause__ or cause.__context__
+        if cause is None:
+            raise
+        raise OSError(f"{folder / STUDY_FILE}: cannot be written ({cause}); check the room on its disk") from None
+
+
+def _composed(overrides: Sequence[str]) -> Search:
+    has_space = any(override.startswith("space=") for override in overrides)  # Hydra would merge it into that of the file
+    return configure(Search, [*["~space"] * has_space, *overrides], "tune")
+
+
+def _reproducing(trial: Path, command: list[str]) -> list[str]:
+    """Add the settings of a stored trial that its command no longer gives, so that a new run has them."""
+    stored = StoredRun(trial).settings
+    if stored and StoredRun(trial.parent).overrides is None:  # up to 0.18.0
+        files = {group: stored[group]["name"] for group in ("env", "agents") if stored[group]["name"] in names(group)}
+        files |= {"market": game_of(stored["market"]).market}
+        command = [*(f"{group}={name}" for group, name in files.items() if group not in choices_in(command)), *command]
+    skip = "eval_seeds", "eval_first_seed", "curve_seeds", "tracking", "env.recorded.split", "agents.eval_split"
+    for _ in range(2):  # a restored setting can select other defaults
+        with suppress(ConfigError):
+            changed = changed_settings(trial, asdict(configure(RunConfig, command)), (*skip, *values_in(command)))
+            command = [*command, *as_overrides(changed)]
+    return command
+
+
 def _is_of_search(override: str) -> bool:
-    own = {field.name for field in fields(Search)} - {field.name for field in fields(RunConfig)}
-    return key_of(override).partition(".")[0] in own
+    return key_of(override).partition(".")[0] in _SEARCH_KEYS
 
 
 def _first_trial(folder: Path) -> Path | None:
@@ -150,27 +204,55 @@ def _with_keys_of(known: Any, values: Any) -> Any:
     return values
 
 
-def _earlier_search(overrides: Sequence[str]) -> Path | None:
-    """Find the search that this command began, even if that has other defaults, or has read its logs differently."""
-    search = configure(Search, overrides, "tune")
+def _searches(overrides: Sequence[str], title: str = "*") -> list[Path]:
+    parent = Path(str(values_in(overrides).get("folder", SEARCHES)))
+    return sorted(study.parent for study in parent.glob(f"{title}.*/{STUDY_FILE}"))
+
+
+def _search_with_command(overrides: Sequence[str]) -> Path | None:
+    """Find the search that this command began, unless a file of the user has changed its settings since."""
+    of_train = [override for override in overrides if not _is_of_search(override)]
+    for folder in _searches(overrides):
+        trial = _first_trial(folder)
+        if trial and (is_same_command(StoredRun(folder), of_train) or _had_given(StoredRun(folder), of_train)):
+            with suppress(ConfigError):  # a changed log begins another search
+                search = _continued(folder, of_train, overrides)
+                own = {key: value for key, value in plain(search).items() if _is_of_search(key) and key != "trials"}
+                keys = {key.partition(".")[0] for key in StoredRun(folder).given["keys"] if _is_of_search(key)} - {"trials"}
+                is_same = own.items() <= StoredRun(folder).settings.items() and keys <= {
+                    key.partition(".")[0] for key in values_in(overrides)
+                }
+                if is_same and not changed_settings(trial, plain(search), [*search.space, *_SEARCH_KEYS]):
+                    return folder
+    return None
+
+
+def _had_given(search: StoredRun, command: Sequence[str]) -> bool:
+    """0.18.0 has stored only the keys of a command, and its files."""
+    if search.overrides is not None or not search.given:
+        return False
+    chosen = {group: Path(str(name)).name for group, name in choices_in(command).items() if group != "tracking"}
+    if "preset" not in chosen:
+        chosen = {"env": "wwwserve", "market": "open", "agents": "ppo"} | chosen
+    has_keys = {key for key in search.given["keys"] if not _is_of_search(key)} == given_keys(command)
+    choices = search.given["choices"]
+    return has_keys and chosen.items() <= choices.items() and ("preset" in chosen) == ("preset" in choices)
+
+
+def _search_with_settings(search: Search, overrides: Sequence[str]) -> Path | None:
+    """Find a search that has these settings under another command, or that has stored no command."""
     if _folder_of(search).exists():
-        first = _first_trial(_folder_of(search))
-        return first.parent if first and StoredRun(first).former_reader else None
-    named = [key_of(override) for override in overrides if not _is_of_search(override)]
-    others = sorted(study.parent for study in Path(search.folder).glob(f"{search.title}.*/{STUDY_FILE}"))
-    read_otherwise = []
+        return _folder_of(search)
+    named = [key for key in values_in(overrides) if not _is_of_search(key)]
+    others = _searches(overrides, search.title)
     for trial in filter(None, map(_first_trial, others)):
         stored = StoredRun(trial).settings
-        if any(OmegaConf.select(OmegaConf.create(stored), key, default=...) is ... for key in named):
+        if any(value_at(stored, key, ...) is ... for key in named if key != "preset"):
             continue
         _ = StoredRun(trial).stamps  # a damaged record is an error, and no reason to start again
         for begun in _with_defaults_of(trial, search, overrides):
-            if _folder_of(begun, stored) == trial.parent:
+            if trial.parent in (_folder_of(one, stored) for one in (begun, with_stored_lengths(begun, trial, trial.parent))):
                 return trial.parent
-            if _folder_of(with_stored_lengths(begun, trial, trial.parent), stored) == trial.parent:
-                read_otherwise.append(trial.parent)
-    if read_otherwise:
-        return read_otherwise[0]
     if others:
         choices = "".join(f"\n  {shlex.quote(f'resume={other}')}" for other in others)
         print(f"starting a new search; to continue an earlier one with its own settings, add one of:{choices}", file=sys.stderr)
@@ -179,45 +261,49 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
 
 def _with_defaults_of(trial: Path, search: Search, overrides: Sequence[str]) -> Iterator[Search]:
     """Yield what this command may have meant when the search of a trial began."""
-    if StoredRun(trial.parent).exists:
-        with suppress(ConfigError, ValueError):  # its defaults may not suit this command
-            yield with_values(search, stored_defaults(search, trial.parent))
-        return
     yield search
-    for defaults in unrecorded_defaults(StoredRun(trial).settings):
+    for defaults in () if StoredRun(trial.parent).exists else unrecorded_defaults(StoredRun(trial).settings):
         unset = {key: value for key, value in defaults.items() if key not in map(key_of, overrides)}
         with suppress(ConfigError):
-            yield configure(Search, [*as_overrides(unset), *overrides], "tune")
+            yield _composed([*as_overrides(unset), *overrides])
 
 
-def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:
-    """Add the settings of a stored search, so that new trials are comparable with its own."""
+def _continued(folder: Path, of_train: Sequence[str], overrides: Sequence[str]) -> Search:
+    """Return the settings of a stored search, so that new trials are comparable with its own."""
     trial = _first_trial(folder)
-    if trial is None:
-        return list(overrides)
-    search, stored = configure(Search, overrides, "tune"), StoredRun(trial).settings
+    assert trial
+    stored = StoredRun(trial).settings
     metric = stored.get("sweep_metric", "slo_attainment")  # that of a trial which stores none
-    if search.sweep_metric not in {None, metric}:
-        raise ConfigError(f"command line: sweep_metric cannot change in {folder}, got {search.sweep_metric}; start a new search")
-    of_train = [override for override in overrides if not _is_of_search(override)]
-    values = dict(flatten(stored))
-    drawn = as_overrides({key: values[key] for key in search.space if key in values})  # they may have selected other defaults
-    restored = with_stored_settings(RunConfig, trial, [*of_train, *drawn], skip=[*search.space, "eval_seeds", "eval_first_seed"])
-    return [
-        *([f"sweep_metric={metric}"] if metric else []),
-        *(override for override in restored if override not in drawn),
-        f"validation_seeds={stored['eval_seeds']}",
-        f"validation_first_seed={stored['eval_first_seed']}",
-        *filter(_is_of_search, overrides),
-    ]
+    if (asked := values_in(of_train).get("sweep_metric")) not in {None, metric}:
+        raise ConfigError(f"command line: sweep_metric cannot change in {folder}, got {asked}; start a new search")
+    run = Continued(RunConfig, trial, folder).by_path(of_train)
+    own = StoredRun(folder).settings or read_yaml(FOLDER / "tune.yaml")  # up to 0.17.0, only the trials are stored
+    own |= {"validation_seeds": stored["eval_seeds"], "validation_first_seed": stored["eval_first_seed"]}
+    layers = Layers(plain(run) | {key: own[key] for key in _SEARCH_KEYS} | {"sweep_metric": metric}, str(folder))
+    for key, value in values_in(list(filter(_is_of_search, overrides))).items():
+        layers.override(key, value)
+    return layers.check(Search)
 
 
-def _check_inputs(search: Search, folder: Path) -> None:
-    """Record the files of a search, and refuse to continue it if one has changed."""
+def _trial_settings(search: Search, folder: Path | None, overrides: Sequence[str], drawn: Sequence[str]) -> RunConfig:
+    """A trial has the settings of the first one, and its own drawn values."""
+    judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
+    trial = folder and _first_trial(folder)
+    if not trial or resume_path(overrides):
+        return configure(RunConfig, [*overrides, *drawn, *judged])
+    stored = StoredRun(trial).settings
+    first = as_overrides({key: value for key in search.space if (value := value_at(stored, key, ...)) is not ...})
+    metric = as_overrides({"sweep_metric": search.sweep_metric} if search.sweep_metric else {})
+    return Continued(RunConfig, trial, folder).beside(
+        [*overrides, *drawn, *judged, *metric], [*overrides, *first, *judged, *metric]
+    )
+
+
+def _store(search: Search, folder: Path, command: Sequence[str]) -> None:
+    """Record the command and files of a new search, and refuse to continue one whose files have changed."""
     way_out = "undo the change, or start a new search with another folder= and without resume="
     trial = _first_trial(folder)
-    begun = with_stored_lengths(search, trial, folder) if trial else search
-    for key in changed_settings(trial, asdict(begun), search.space) if trial else ():
+    for key in changed_settings(trial, asdict(search), search.space) if trial else ():
         if key.endswith((".stored.prompt_quantiles", ".stored.output_quantiles")):
             setting = key.rpartition(".stored.")[0]
             raise ConfigError(f"resume: the log of {setting} has changed since {folder} was started; {way_out}")
@@ -226,14 +312,16 @@ def _check_inputs(search: Search, folder: Path) -> None:
     inputs.write(folder, folder)
     if not trial:
         store_settings(folder, asdict(search), None)
-        store_given_keys(search, folder)
+        of_train = [line for line in command if not _is_of_search(line)]
+        for name, text in (given_record(search) | command_records(of_train, None)).items():
+            write_whole(folder / name, text.encode())
 
 
-def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -> "Study":
+def tune(search: Search, overrides: Sequence[str], folder: Path) -> "Study":
     """Run trials until the requested number has finished.
 
     overrides   of wwwserve train, for every trial
-    folder      of the search to continue; None = that of these settings
+    folder      of the search
     errors      ConfigError without Optuna
     """
     try:
@@ -242,15 +330,12 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         raise ConfigError(f"wwwserve tune: needs Optuna; {install_command('optuna')}") from None
     from wwwserve.agents.training.algorithms.loop import LearningError
 
-    folder = folder or _folder_of(search)
     print(f"search: {folder}, with sweep_metric={search.scored_metric}")
 
     def run(trial: optuna.Trial) -> float:
         """Train with drawn settings; returns the score on the validation seeds."""
         drawn = [f"{key}={span.draw(trial, key)}" for key, span in search.space.items()]
-        judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
-        with continuing(first_trial):
-            run = configure(RunConfig, [*overrides, *drawn, *judged])
+        run = _trial_settings(search, folder, overrides, drawn)
         trial.set_user_attr("drawn", drawn)
         run = replace(run, env=run.env.for_training())  # a search must not see the test days
         if isinstance(run.agents, ReserveLearner):
@@ -262,8 +347,6 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
             return train(run, trial_folder, _pruner(trial, run.agents.steps)).score  # type: ignore[union-attr]
 
     with _first_free_lock(_again_and_again(folder / ".locks" / "setup")):
-        _check_inputs(search, folder)
-        first_trial = _first_trial(folder)
         study = optuna.create_study(
             study_name=folder.resolve().name,
             storage=f"sqlite:///{folder / STUDY_FILE}",

@@ -5,7 +5,7 @@ from typing import Any
 
 from wwwserve import RunConfig, configure, train
 from wwwserve.agents.policies.registry import read_card
-from wwwserve.agents.training.stored.stored_defaults import SELF_PLAY
+from wwwserve.agents.training.stored.former_settings import SELF_PLAY
 from wwwserve.conf.compose import as_overrides
 
 MARKETS = {"dispatch": "wwwserve", "open": "open"}

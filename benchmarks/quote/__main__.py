@@ -22,7 +22,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import worker_pool
 from wwwserve.agents.training.algorithms import quote_search
 from wwwserve.agents.training.config.settings import Learner
-from wwwserve.agents.training.stored.stored_defaults import SELF_PLAY
+from wwwserve.agents.training.stored.former_settings import SELF_PLAY
 from wwwserve.atomic_io import write_results
 from wwwserve.conf.compose import as_overrides
 from wwwserve.market.action import TIER_NAMES

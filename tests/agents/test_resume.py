@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from wwwserve.agents.training.cli import resumed
 from wwwserve.agents.training.config.run_config import RunConfig
-from wwwserve.agents.training.stored.resume import check_changes
+from wwwserve.agents.training.stored.changes import check_changes
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.files import merge
@@ -37,7 +36,7 @@ def assert_has_stored_settings(run: RunConfig, folder: Path) -> None:
 )
 def test_a_released_run_resumes_by_its_own_command(tmp_path: Path, commit: str, env: str) -> None:
     folder = released_run(commit, tmp_path)
-    assert_has_stored_settings(configure(RunConfig, resumed([f"env={env}", "agents=ppo", f"resume={folder}"])), folder)
+    assert_has_stored_settings(configure(RunConfig, [f"env={env}", "agents=ppo", f"resume={folder}"]), folder)
 
 
 def test_a_run_from_python_keeps_settings_at_any_depth(tmp_path: Path) -> None:
@@ -55,7 +54,7 @@ def test_a_run_from_python_keeps_settings_at_any_depth(tmp_path: Path) -> None:
 
 def test_new_values_and_other_files_take_precedence(tmp_path: Path) -> None:
     folder = released_run("067561d", tmp_path)
-    run = configure(RunConfig, resumed([f"resume={folder}", "agents.gamma=0.5", "env=tiny"]))
+    run = configure(RunConfig, [f"resume={folder}", "agents.gamma=0.5", "env=tiny"])
     assert (run.agents.gamma, run.agents.peer_weight) == (0.5, 0.6)
     assert run.env == configure(RunConfig, ["env=tiny"]).env
 
@@ -64,7 +63,7 @@ def test_a_file_of_the_user_overrides_only_what_it_sets(tmp_path: Path) -> None:
     folder, file = released_run("067561d", tmp_path), tmp_path / "mine.yaml"
     (folder / ".hydra" / "overrides.yaml").write_text(yaml.safe_dump([f"agents={file}"]))
     file.write_text("{defaults: [ppo], steps: 9000}")
-    run = configure(RunConfig, resumed([f"agents={file}", f"resume={folder}"]))
+    run = configure(RunConfig, [f"agents={file}", f"resume={folder}"])
     assert (run.agents.steps, run.agents.peer_weight) == (9000, 0.6)
 
 
@@ -79,23 +78,24 @@ def test_a_run_from_python_keeps_its_scenario_learner_and_tracking(tmp_path: Pat
         RunConfig, ["env=buyers", "market=fine-prices", "agents=mappo", "agents.heads=[price]", "tracking.mode=offline"]
     )
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(first)))
-    for overrides in ([f"resume={tmp_path}"], resumed([f"resume={tmp_path}"])):
-        assert_has_stored_settings(configure(RunConfig, overrides), tmp_path)
+    assert_has_stored_settings(configure(RunConfig, [f"resume={tmp_path}"]), tmp_path)
 
 
 def test_a_scenario_from_code_resumes_and_changes_under_the_weights_are_reported(tmp_path: Path, caplog) -> None:
     first = configure(RunConfig, ["env=tiny", "env.name=mine", "agents.entries=[markup,committed]"])
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(first)))
     run = configure(RunConfig, [f"resume={tmp_path}"])
-    check_changes(tmp_path, asdict(replace(run, env=first.env)))
+    check_changes(tmp_path, asdict(run))
     assert "resume:" not in caplog.text
-    check_changes(tmp_path, asdict(replace(run, agents=replace(run.agents, heads=("price",)))))
+    other = configure(RunConfig, [f"resume={tmp_path}", "env=waves", "agents.heads=[price]"])
+    check_changes(tmp_path, asdict(other))
     assert "env.name" in caplog.text and "agents.heads" in caplog.text
     with pytest.raises(ConfigError, match=r"agents\.entries"):
         check_changes(tmp_path, asdict(replace(run, agents=replace(run.agents, entries=("committed", "markup")))))
 
 
 def test_only_another_tracker_drops_the_settings_of_the_first(tmp_path: Path) -> None:
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(configure(RunConfig, ["env=tiny", "tracking.mode=offline"]))))
     (tmp_path / ".hydra").mkdir()
     (tmp_path / ".hydra/overrides.yaml").write_text("[env=tiny, ++tracking.mode=offline]")
     assert configure(RunConfig, [f"resume={tmp_path}", "tracking=none"]).tracking.name == "none"

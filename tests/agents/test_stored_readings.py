@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import sys
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -14,13 +15,12 @@ from uuid import UUID
 import pytest
 import yaml
 
-from wwwserve.agents.fingerprint import without_unused
 from wwwserve.agents.training import cli, stages, tune
 from wwwserve.agents.training.run import RunConfig, train
-from wwwserve.agents.training.stored import run_state
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.stored_run import StoredRun
+from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import recorded, trace_lengths, traces
 from wwwserve.errors import warn_once
 from wwwserve.packages import version
@@ -33,18 +33,17 @@ LINE = "env=tiny env.workloads.reasoning.lengths=log.csv tracking=none"
 
 @pytest.fixture(autouse=True)
 def runs(tmp_path, monkeypatch):
-    """Replace training by storing the settings, and list the runs."""
+    """Store each run without training it, and list the runs."""
     started = []
 
-    def store(run, folder, *_):
+    def skip(run, *_):
         started.append(run)
-        run_state.store_settings(folder, asdict(run), folder)
         return SimpleNamespace(score=0.0)
 
     warn_once.cache_clear()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", ["train.py"])
-    monkeypatch.setattr(stages, "learn_export_evaluate", store)
+    monkeypatch.setattr(stages, "learn_export_evaluate", skip)
     Path("log.csv").write_text(LOG)
     os.utime("log.csv", (0, 0))
     return started
@@ -260,16 +259,16 @@ def test_a_later_reader_cannot_change_the_demand_of_a_run_silently(monkeypatch):
         train(run)
 
 
-def test_an_unset_format_changes_no_digest_of_a_benchmark_entry():
-    assert without_unused({"lengths": {"log": None, "format": None}}) == {"lengths": {"log": None}}
-
-
-def test_resume_auto_refuses_a_mixture_that_is_now_read_otherwise():
+def test_a_run_keeps_the_requests_of_a_mixture_that_is_now_read_otherwise(runs):
     Path("log.csv").write_text(ODD_TRACE)
     Path("other.yaml").write_text(yaml.safe_dump(asdict(configure(RunConfig, TRACE_LINE).env)))
     run = configure(RunConfig, "env=trace-azure mixture=[other.yaml] tracking=none resume=auto".split())
+    train(run, Path("job"))
+    Path("job/.inputs.json").write_text("{}")
+    store_as("0.12.0", Path("job"))
+    shutil.rmtree("job/.scenarios")
+    config = Path("job/config.yaml")
+    config.write_text(config.read_text().replace("max_idle_s:", "#"))
     for _ in range(2):
         train(run, Path("job"))
-    store_as("0.12.0", Path("job"))
-    with pytest.raises(ConfigError, match="trace_format.format=0.12.0 in other.yaml"):
-        train(run, Path("job"))
+        assert played(SimpleNamespace(env=scenario(runs[-1].mixture[0]))) == PROMPTS["0.12.0"]

@@ -4,22 +4,26 @@ import errno
 import os
 import shutil
 import sys
+from contextlib import suppress
 from dataclasses import asdict, replace
+from itertools import chain, count, repeat
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import DEFAULT, Mock, patch
 
 import pytest
 import yaml
 
-from wwwserve import RunConfig, configure, train
+from wwwserve import RunConfig, configure, scenario, train
 from wwwserve.agents.evaluation import trained_game
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.training import cli, stages, tune
-from wwwserve.agents.training.stored.stored_defaults import SELF_PLAY
+from wwwserve.agents.training.stored.former_settings import SELF_PLAY
 from wwwserve.atomic_io import DiskFullError
 from wwwserve.cli import main
+from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.compose import as_overrides
+from wwwserve.conf.stored_run import StoredRun
 
 pytestmark = pytest.mark.e2e
 
@@ -107,6 +111,121 @@ def test_a_search_continues_with_its_defaults(runs, change_defaults):
 
 
 @pytest.fixture
+def forbid_conf(monkeypatch):
+    """Return the function after which no command can be composed, and no settings of conf/ can be read."""
+    read = Path.read_bytes
+
+    def read_outside_conf(file):
+        assert not file.resolve().is_relative_to(FOLDER.resolve()) or file.parent.name == "serving", file
+        return read(file)
+
+    def forbid():
+        monkeypatch.setattr("wwwserve.agents.training.run._resume", lambda *_: (None, None))  # these runs have no checkpoint
+        monkeypatch.setattr(cli, "FOLDER", Path("nowhere").absolute())
+        monkeypatch.setattr("hydra.compose", Mock(side_effect=ConfigError("conf/ is gone")))
+        monkeypatch.setattr(Path, "read_bytes", read_outside_conf)
+
+    Path("mine.yaml").write_text("{defaults: [override /agents: maskable_ppo], agents: {clip: 0.3}}")
+    return forbid
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "started"),
+    [
+        ("hydra.run.dir=job", "resume=job", 2),
+        ("resume=auto", "resume=auto", 1),
+        ("resume=auto hydra.run.dir=job", "resume=auto hydra.run.dir=job agents.steps=9000", 2),
+        ("-m resume=auto seed=0,1", "-m resume=auto seed=2,1,0", 3),
+    ],
+)
+def test_stored_work_continues_without_conf_and_its_preset(runs, forbid_conf, first, second, started):
+    cli.main([*LINE, "preset=mine.yaml", *first.split()])
+    for folder in Path("runs/auto").glob("*"):
+        folder.rename("runs/auto/named_by_another_release")
+    Path("mine.yaml").unlink()
+    forbid_conf()
+    cli.main([*LINE, "preset=mine.yaml", *second.split()])
+    assert learned_with(runs) == [(0.965, 0.3)] * started
+
+
+def test_a_search_continues_without_conf_and_its_preset(runs, forbid_conf):
+    pytest.importorskip("optuna")
+    line = [*LINE, "preset=mine.yaml", "space={agents.gamma:{low:0.9,high:0.99}}"]
+    tune.main([*line, "trials=1"])
+    Path("mine.yaml").unlink()
+    forbid_conf()
+    assert tune.main([*line, "trials=2"]) == 0
+    assert [run.agents.clip for run in runs] == [0.3, 0.3] and runs[0].agents.gamma != runs[1].agents.gamma
+
+
+def test_stored_work_gets_the_folders_of_conf():
+    assert read_yaml(FOLDER / "config.yaml")["hydra"] == cli._HYDRA
+    assert read_yaml(FOLDER / "tune.yaml")["folder"] == tune.SEARCHES
+
+
+@pytest.mark.parametrize("edited", ["reward: {credit: 2}", "name: mine"], ids=["changed line", "deleted line"])
+def test_resume_auto_refuses_an_edit_in_a_file_that_the_scenario_extends(runs, capsys, edited):
+    Path("base.yaml").write_text("{defaults: [tiny], reward: {credit: 7}}")
+    Path("mine.yaml").write_text("{defaults: [base.yaml], name: mine}")
+    line = ["env=mine.yaml", "tracking=none", "resume=auto"]
+    cli.main(line)
+    Path("base.yaml").write_text(f"{{defaults: [tiny], {edited}}}")
+    with pytest.raises(SystemExit):
+        cli.main(line)
+    assert "env.reward.credit=7" in capsys.readouterr().err and len(runs) == 1
+
+
+def test_resume_auto_refuses_a_command_that_leaves_out_a_setting(capsys):
+    cli.main([*AUTO, "hydra.run.dir=job", "agents.clip=0.3"])
+    with pytest.raises(SystemExit):
+        cli.main([*AUTO, "hydra.run.dir=job"])
+    assert "agents.clip=0.3" in capsys.readouterr().err
+
+
+def test_an_edited_mixture_is_refused_and_a_deleted_one_is_taken_from_the_run(runs, capsys):
+    line = [*AUTO, "mixture=[other.yaml]", "hydra.run.dir=job"]
+    Path("other.yaml").write_text("{defaults: [tiny], reward: {credit: 7}}")
+    cli.main(line)
+    Path("other.yaml").write_text("{defaults: [tiny], reward: {credit: 8}}")
+    with pytest.raises(SystemExit):
+        cli.main(line)
+    assert "mixture.0=other.yaml has changed" in capsys.readouterr().err
+    Path("other.yaml").unlink()
+    for seeds in 3, 4:
+        cli.main([*line, f"eval_seeds={seeds}"])
+        assert scenario(runs[-1].mixture[0]).reward.credit == 7
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", ["resume=auto", "-m resume=auto seed=0,1", "tune"])
+def test_the_same_command_continues_after_a_kill_before_any_write(runs, monkeypatch, tmp_path, place):
+    class Killed(BaseException):
+        pass
+
+    def start():
+        if place == "tune":
+            assert tune.main([*LINE, "trials=1", "space={agents.gamma:{low:0.9,high:0.99}}"]) == 0
+        else:
+            cli.main([*LINE, *place.split()])
+
+    pytest.importorskip("optuna")
+    rename = os.replace
+    for writes in count():
+        (tmp_path / str(writes)).mkdir()
+        monkeypatch.chdir(tmp_path / str(writes))
+        effects = chain([DEFAULT] * writes, repeat(Killed))
+        with patch("os.replace", Mock(wraps=rename, side_effect=effects)), suppress(Killed):
+            start()
+            break
+        start()
+        assert len(list(Path("runs").glob("*/*"))) == 1
+        assert not any(
+            StoredRun(file.parent).former_reader for file in Path("runs").rglob(".state.json") if StoredRun(file.parent).exists
+        )
+    assert writes > 5 and {run.agents.clip for run in runs} == {0.2}
+
+
+@pytest.fixture
 def project(tmp_path, monkeypatch):
     """Enter a folder with a user's files, and return the settings that name them by relative paths."""
     shutil.copytree(folder_of("ppo_provider"), "project/rival")
@@ -185,6 +304,14 @@ def test_a_run_and_a_card_of_0_17_0_keep_a_scenario_that_is_refused_today(runs, 
     for seeds in 2, 3:  # the first start stores the waiver
         cli.main([*line, f"eval_seeds={seeds}"])
     assert [run.env for run in runs] == [runs[0].env] * 3
+
+
+def test_a_reserve_of_0_17_0_keeps_counts_that_only_rise(runs):
+    Path("log.csv").write_text(RAMP)
+    settings = asdict(configure(RunConfig, ["preset=reserve", "agents.demand=log.csv", "agents.demand_format.values=counts"]))
+    del settings["env"]["max_idle_s"], settings["agents"]["demand_format"]
+    Path("config.yaml").write_text(yaml.safe_dump(settings))
+    assert configure(RunConfig, ["resume=."]).agents.demand_format.values == "counts"
 
 
 def test_a_full_disk_ends_any_command_with_one_line(monkeypatch, capsys):

@@ -1,6 +1,9 @@
 """A sweep ends with one row for each variant, and its runs keep their own outputs."""
 
 import json
+import os
+import re
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -67,6 +70,38 @@ def test_welfare_is_plain_and_has_no_difference_under_other_weights(tmp_path, ca
     write_run(tmp_path, 1000, reward={"gpu_cost": 400, "function": "mine:reward"}, shaped=77.0)
     write_run(tmp_path, 2000, reward={"gpu_cost": 50, "function": None})
     assert [row[-2:] for row in rows_of(tmp_path, capsys)] == [["", "1,350"], ["+0 [+0, +0]", "1,350"], ["not comparable", "2,350"]]
+
+
+def test_a_repeated_seed_counts_once_with_its_latest_result(tmp_path, capsys):
+    for number, (welfare, seed) in enumerate([(1000, 0), (2000, 1), (3000, 1)]):
+        write_run(tmp_path, welfare, seed)
+        os.utime(tmp_path / f"{number}_run/evaluation.json", (number, number))
+    (row,) = rows_of(tmp_path, capsys)
+    assert (row[1], row[-1]) == ("2", "1,350 / 3,350")
+
+
+def test_a_run_of_a_former_release_joins_its_variant_and_shows_its_attainment(tmp_path, capsys):
+    write_run(tmp_path, 1000, 0)
+    write_run(tmp_path, 1000, 1, whiten=False, peer_weight=0)
+    for file, names in zip(sorted(tmp_path.glob("*/evaluation.json")), ("", '"attainment": [1, 1], '), strict=True):
+        file.write_text(file.read_text().replace('"attainment"', f'{names}"slo_attainment"'))
+    assert [row[:3] for row in rows_of(tmp_path, capsys)] == [["ppo_tiny", "2", "90.0%"]]
+
+
+@pytest.mark.e2e
+def test_every_failure_is_reported_until_its_run_succeeds(tmp_path, monkeypatch, capsys):
+    def fail(run, *_):
+        if run.seed in failing:
+            raise RuntimeError(f"reason {run.seed}")
+        return SimpleNamespace(score=0.0)
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", fail)
+    for failing in [0, 1], [1]:
+        with pytest.raises((RuntimeError, SystemExit)):
+            cli.main("-m env=tiny agents=local_only tracking=none seed=0,1,1 resume=auto hydra.sweep.dir=sweep".split())
+        assert re.findall(r"(?m)^failed: .*reason (\d)", capsys.readouterr().err) == list(map(str, failing))
+        assert len(list(tmp_path.glob("sweep/*/error.txt"))) == len(failing)
 
 
 @pytest.mark.e2e

@@ -3,7 +3,7 @@
 import argparse
 import sys
 import textwrap
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +71,12 @@ def _groups(defaults: list[Any]) -> dict[str, str]:
 class _Parser(argparse.ArgumentParser):
     """Also takes settings as --KEY=VALUE, which sweep agents write."""
 
+    describe: Callable[[], str]  # the end of --help, which reads the files of conf/
+
+    def format_help(self) -> str:
+        self.epilog = self.describe()
+        return super().format_help()
+
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
         return super().parse_args(self._without_hyphens(args), namespace)
 
@@ -87,6 +93,13 @@ class _Parser(argparse.ArgumentParser):
 
 def parser(command: str, about: str, examples: Mapping[str, str], config: str = "config") -> argparse.ArgumentParser:
     """Make the parser of a program: its --help shows examples, the groups with their files, and conf/CONFIG.yaml itself."""
+    made = _Parser(prog=command, description=about, formatter_class=argparse.RawDescriptionHelpFormatter)
+    made.describe = lambda: _epilog(command, examples, config)
+    made.add_argument("overrides", nargs="*", metavar="GROUP=OPTION | GROUP=FILE.yaml | KEY=VALUE")
+    return made
+
+
+def _epilog(command: str, examples: Mapping[str, str], config: str) -> str:
     width = max(map(len, examples)) + 2
     lines = ["examples:", *(f"  {command} {example:{width}} {what}" for example, what in examples.items())]
     groups = [group for group in _groups(read_yaml(FOLDER / f"{config}.yaml")["defaults"]) if (FOLDER / group).is_dir()]
@@ -96,9 +109,7 @@ def parser(command: str, about: str, examples: Mapping[str, str], config: str = 
     legacy = [_wrapped(f"{group}:", legacy_names(group)) for group in groups if group in LEGACY]
     if legacy:
         lines += ["options for training mixtures and published experiments (docs/scenarios.md, docs/market.md):", *legacy]
-    made = _Parser(prog=command, description=about, epilog="\n".join(lines), formatter_class=argparse.RawDescriptionHelpFormatter)
-    made.add_argument("overrides", nargs="*", metavar="GROUP=OPTION | GROUP=FILE.yaml | KEY=VALUE")
-    return made
+    return "\n".join(lines)
 
 
 def legacy_names(group: str) -> list[str]:

@@ -2,11 +2,11 @@
 
 import re
 import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from copy import deepcopy
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import hydra
 import yaml
@@ -23,10 +23,9 @@ from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, flatten, load, suggest, validate
 from wwwserve.conf.command_line import changed_terms, overrides_for_terms
-from wwwserve.conf.files import find_file, locate, parse_yaml, scenario_for
+from wwwserve.conf.files import find_file, locate, own_values, parse_yaml, read_yaml, scenario_for
 from wwwserve.conf.search_path import register_subfolders
-from wwwserve.conf.stored_lengths import continued_run, continuing, restore_lengths
-from wwwserve.conf.stored_run import StoredRun
+from wwwserve.conf.stored_lengths import restore_lengths
 from wwwserve.conf.unused import warn_of_unused
 from wwwserve.errors import warn_once
 from wwwserve.games import OPEN, default_game
@@ -40,13 +39,13 @@ _TRAINING_GROUPS = "env", "market", "agents", "preset"
 def configure[T](kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
     """Compose conf/CONFIG.yaml, the files of its groups and overrides, and check the result.
 
-    kind       dataclass of conf/CONFIG.yaml, with a field for each group; its `complete_overrides`, if any, may add overrides
+    kind       dataclass of conf/CONFIG.yaml, with a field for each group; its `from_stored`, if any, may answer instead
     overrides  GROUP=NAME for a file of conf/GROUP, GROUP=PATH.yaml for any other file, KEY=VALUE
     errors     ConfigError
     """
-    complete = getattr(kind, "complete_overrides", list)
     with _LOCK:
-        return configure_as_given(kind, complete(overrides), config)
+        stored: T | None = kind.from_stored(overrides) if hasattr(kind, "from_stored") else None  # type: ignore[attr-defined]
+        return stored or configure_anew(kind, overrides, config)
 
 
 def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
@@ -62,11 +61,22 @@ def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
         raise _unresolved(error, _layers(composed, composed.hydra, config)) from None
 
 
-def configure_as_given[T](kind: type[T], overrides: Sequence[str], config: str = "config") -> T:
-    """As `configure`, without `complete_overrides`."""
+def configure_anew[T](kind: type[T], overrides: Sequence[str], config: str = "config") -> T:
+    """As `configure`, whatever is stored."""
+    return checked(kind, *_values_and_hydra(overrides, config), config)
+
+
+def composed_values(kind: type[Any], overrides: Sequence[str], config: str = "config") -> dict[str, Any]:
+    """Return the plain settings that `configure_anew` would check.
+
+    errors   ConfigError
+    """
+    return _resolved(kind, *_values_and_hydra(overrides, config), config).values
+
+
+def _values_and_hydra(overrides: Sequence[str], config: str) -> tuple[DictConfig, Any]:
     composed = _compose_unchecked(overrides, config)
-    values = OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"])
-    return checked(kind, values, composed.hydra, config)
+    return OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"]), composed.hydra
 
 
 def _compose_unchecked(overrides: Sequence[str], config: str) -> DictConfig:
@@ -115,7 +125,13 @@ def checked[T](kind: type[T], values: DictConfig, hydra_config: Any, config: str
     hydra_config   Hydra's own part of it, which knows where the values come from
     errors         ConfigError
     """
-    settings = _checked(kind, deepcopy(values), hydra_config, config)
+    plain, layers, filled = _resolved(kind, deepcopy(values), hydra_config, config)
+    restore_lengths(plain)
+    settings = validate(kind, plain, layers.locate)
+    if filled and hasattr(settings, "note_defaults"):
+        settings.note_defaults(*filled)
+    if hasattr(settings, "unused_settings"):
+        warn_of_unused(values_of(as_written(hydra_config.overrides.task)), settings.unused_settings())
     if hasattr(settings, "note_given"):
         settings.note_given(training_choices(hydra_config.runtime.choices), given_keys(hydra_config.overrides.task))
     return settings
@@ -129,67 +145,63 @@ def training_choices(choices: Mapping[str, str | None]) -> dict[str, str]:
 def given_keys(overrides: Sequence[str]) -> set[str]:
     """Return the keys that overrides set. A user's file stands for its whole group, and a user's preset for its keys."""
     keys: set[str] = set()
-    for key, value in values_of(_as_written(overrides)).items():
+    for key, value in values_of(as_written(overrides)).items():
         is_own_file = str(value).lower().endswith(YAML)
         if key == "preset" and is_own_file and Path(value).is_file():
-            keys.update(name for name, _ in flatten(load(key, value)[0]))
+            keys.update(name for name, _ in flatten(own_values(key, Path(value))))
         elif key not in _TRAINING_GROUPS or is_own_file:
             keys.add(key)
     return keys
 
 
-def _as_written(overrides: Sequence[str]) -> list[str]:
+def as_written(overrides: Sequence[str]) -> list[str]:
     """Hydra's list of overrides would resolve their ${...}."""
     return list(map(str, OmegaConf.to_container(overrides) or ())) if OmegaConf.is_config(overrides) else list(overrides)
 
 
-def _checked[T](kind: type[T], values: DictConfig, hydra_config: Any, config: str) -> T:
-    overrides = hydra_config.overrides.task
+class _Resolved(NamedTuple):
+    values: Any
+    layers: Layers
+    filled: Any  # what the `fill_defaults` of their dataclass has returned
+
+
+def _resolved(kind: type[Any], values: DictConfig, hydra_config: Any, config: str) -> _Resolved:
+    overrides = [*search_path_in(as_written(hydra_config.overrides.hydra)), *as_written(hydra_config.overrides.task)]
     try:
-        resumed = continued_run() or _resumed_folder(values, hydra_config)
-        if market := _market_overrides(kind, values, overrides, resumed):
-            with nullcontext() if continued_run() else continuing(resumed):  # `overrides` lack the run's folder
-                return configure(kind, [*as_overrides(market), *overrides], config)
+        if market := _market_overrides(kind, values, overrides):
+            return _resolved(kind, *_values_and_hydra([*as_overrides(market), *overrides], config), config)
         chosen = hydra_config.runtime.choices.get("env")
         if (meant := scenario_for(chosen, OmegaConf.select(values, "market.elastic") in {1, "1"})) != chosen:
             others = [word for word in overrides if not word.startswith("env=")]
-            settings = configure_as_given(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
             warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario where GPUs cost money")
-            return settings
+            return _resolved(kind, *_values_and_hydra([f"env={meant}", f"env.name={chosen}", *others], config), config)
         fill_defaults = getattr(kind, "fill_defaults", None)
         filled = fill_defaults(values) if fill_defaults else None
-        plain = OmegaConf.to_container(values, resolve=True)
+        return _Resolved(OmegaConf.to_container(values, resolve=True), _layers(values, hydra_config, config), filled)
     except OmegaConfBaseException as error:
         raise _unresolved(error, _layers(values, hydra_config, config)) from None
-    restore_lengths(plain, resumed, getattr(kind, "log_has_changed", lambda *_: False))
-    restore_readers = getattr(kind, "restore_readers", None)
-    if resumed and restore_readers:
-        restore_readers(plain, resumed)
-    settings = validate(kind, plain, _layers(values, hydra_config, config).locate)
-    if filled and hasattr(settings, "note_defaults"):
-        settings.note_defaults(*filled)
-    if hasattr(settings, "unused_settings"):
-        warn_of_unused(values_of(overrides), settings.unused_settings())
-    return settings
 
 
-def _market_overrides(kind: type[Any], values: DictConfig, overrides: Sequence[str], resumed: Path | None) -> dict[str, Any]:
-    """Select the terms that are given, else the stored ones, else those of a policy's card, else the default game's.
+def _market_overrides(kind: type[Any], values: DictConfig, overrides: Sequence[str]) -> dict[str, Any]:
+    """Select the terms that are given, else those of a policy's card, else the default game's.
 
     returns   no overrides if `values` have these terms already
     """
     given = set(map(key_of, overrides))
     if "market" in given or "market" not in values:
         return {}
-    if resumed and (stored := StoredRun(resumed).settings.get("market")):
-        terms, source = stored, "the stored terms"
-    elif hasattr(kind, "trained_terms") and (trained := kind.trained_terms(values)):
+    if hasattr(kind, "trained_terms") and (trained := kind.trained_terms(values)):
         terms, source = trained, "the terms of the policy's training"
     elif (game := default_game(has_front_door=OmegaConf.select(values, "env.front_door") is not None)) is not OPEN:
         terms, source = load("market", game.market)[0], f"the terms of a {game.title}"
     else:
         return {}
     return overrides_for_terms(terms, given, source) if changed_terms(values.market, terms, given) else {}
+
+
+def search_path_in(overrides: Sequence[str]) -> list[str]:
+    """Keep the only override of Hydra's own on which settings depend."""
+    return [override for override in overrides if key_of(override) == "hydra.searchpath"]
 
 
 def as_overrides(settings: Mapping[str, Any]) -> list[str]:
@@ -202,7 +214,7 @@ def _layers(values: DictConfig, hydra_config: Any, config: str) -> Layers:
     for group, choice in hydra_config.runtime.choices.items():
         if choice is not None:
             layers.note_option(group, str(choice))
-    for override in _as_written(hydra_config.overrides.task):
+    for override in as_written(hydra_config.overrides.task):
         if override.startswith("++"):
             layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
     return layers
@@ -221,27 +233,30 @@ def _explain_reference(error: OmegaConfBaseException) -> str:
     )
 
 
-def _resumed_folder(values: DictConfig, hydra_config: Any) -> Path | None:
-    path = values.get("resume")
-    if path == "auto":  # a job knows its folder; before that, only the command line does
-        path = OmegaConf.select(hydra_config, "runtime.output_dir") or values_of(hydra_config.overrides.hydra).get("hydra.run.dir")
-    if not isinstance(path, str):
-        return None
-    return Path(path).parent if Path(path).is_file() else Path(path)
-
-
-@contextmanager
-def own_files(overrides: Iterable[str]) -> Iterator[None]:
+def own_files(overrides: Iterable[str]) -> AbstractContextManager[None]:
     """Let Hydra find each file outside conf/ that a GROUP=PATH.yaml names, under its path, until the block ends."""
     named = [(override.partition("=")[0], text_of(override)) for override in overrides]
     files = [(group, path) for group, path in named if path.lower().endswith(YAML) and (FOLDER / group).is_dir()]
+    return offering(files, _values_of_file)
+
+
+def _values_of_file(group: str, path: str) -> dict[str, Any]:
+    if group != "preset":
+        return load(group, path)[0]
+    parents = read_yaml(Path(path)).get("defaults", [])  # such as `override /env: waves`, which only Hydra can follow
+    return {"defaults": [one for one in parents if not str(one).lower().endswith(YAML)], **own_values(group, Path(path))}
+
+
+@contextmanager
+def offering(files: Sequence[tuple[str, str]], values_in: Callable[[str, str], Mapping[str, Any]]) -> Iterator[None]:
+    """Let Hydra find these options of groups in memory, until the block ends."""
     stored = ConfigStore.instance().repo
     groups = {group.partition("/")[0] for group, _ in files}
     before = {group: stored[group] for group in groups & stored.keys()}
     stored.update(deepcopy(before))
     try:
         for group, path in files:
-            _store_file(group, path)
+            _store_file(group, path, values_in(group, path))
         yield
     finally:
         for group in groups:
@@ -249,10 +264,10 @@ def own_files(overrides: Iterable[str]) -> Iterator[None]:
         stored.update(before)
 
 
-def _store_file(group: str, path: str) -> None:
+def _store_file(group: str, path: str, values: Mapping[str, Any]) -> None:
     folder, _, name = f"{group}/{_unshadowed(group, path).lstrip('/')}".rpartition("/")
     try:
-        ConfigStore.instance().store(name, load(group, path)[0], folder)
+        ConfigStore.instance().store(name, values, folder, package="_global_" if group == "preset" else None)
     except OmegaConfBaseException as error:
         raise ConfigError(locate(group, path, _explain_reference(error))) from None
 
@@ -349,14 +364,16 @@ def options_of(overrides: Sequence[str]) -> dict[str, list[str]]:
         raise ConfigError(f"command line: {' '.join(str(error).split()).replace('++', '')}") from None
 
 
-def configure_each[T](kind: type[T], overrides: Sequence[str]) -> Iterator[T]:
+def configure_each[T](
+    kind: type[T], overrides: Sequence[str], stored: Callable[[list[str]], T | None] = lambda _: None
+) -> Iterator[T]:
     """Configure the first run of a multirun, then one with each other choice: all combinations would take long.
 
+    stored   returns the settings of a run that needs no composing
     errors   ConfigError
     """
     choices = list(options_of(overrides).values())
     first = [options[0] for options in choices]
-    yield configure(kind, first)
-    for i, options in enumerate(choices):
-        for option in options[1:]:
-            yield configure(kind, [*first[:i], option, *first[i + 1 :]])
+    others = ([*first[:i], option, *first[i + 1 :]] for i, options in enumerate(choices) for option in options[1:])
+    for run in first, *others:
+        yield stored(run) or configure(kind, run)

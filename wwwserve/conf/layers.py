@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable, Mapping
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +44,15 @@ class Layers:
         self._values = with_value(self._values, key, value, merges=merges)
         self.note_source(key, COMMAND_LINE)
 
+    def take(self, key: str, other: Any) -> None:
+        """Give a key the value that it has in other settings, or none if they lack it. The key "" stands for all."""
+        self._values = _taken(self._values, other, key.split(".") if key else [])
+        self.note_source(key, COMMAND_LINE)
+
+    @property
+    def values(self) -> Any:
+        return deepcopy(self._values)
+
     def spread(self, keys: Iterable[str], like: str) -> None:
         """Let a single number stand for each entry that is set in the mapping `like`."""
         for key in keys:
@@ -78,6 +88,21 @@ class Layers:
             if concerns(error, group):
                 return locate(group, name, error.removeprefix(f"{group}."))
         return f"{self._base}: {error}"
+
+
+def _taken(values: Any, other: Any, path: list[str]) -> Any:
+    if not path:
+        return other
+    name, *rest = path
+    if isinstance(values, list) and isinstance(other, list) and len(values) == len(other):
+        return [
+            _taken(*pair, rest) if str(index) == name else pair[0] for index, pair in enumerate(zip(values, other, strict=True))
+        ]
+    if not isinstance(values, dict) or not isinstance(other, dict):
+        return other
+    if name not in other:
+        return {key: value for key, value in values.items() if key != name}
+    return values | {name: _taken(values.get(name), other[name], rest)}
 
 
 def with_value(values: Any, key: str, value: Any, *, merges: bool = False) -> Any:

@@ -1,11 +1,9 @@
 """Lets a run continue with what it has read from request logs, however they are read today. A policy's card stores that, too."""
 
 import hashlib
-import json
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from contextvars import ContextVar
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -15,8 +13,6 @@ from wwwserve.errors import ConfigError, warn_once
 
 FORMER_READERS = (*UNSTAMPED_RELEASES, "0.14.0")
 """As the format of a file of demand, each selects the rules of that release."""
-_PLAIN = {"format": "plain"}
-_CONTINUED = ContextVar[tuple[Path | None, Path | None]]("continued", default=(None, None))
 
 
 class DemandFile(NamedTuple):
@@ -53,20 +49,6 @@ def demand_files(settings: Any) -> dict[str, DemandFile]:
     return {key: file for key, file in files.items() if isinstance(file.path, str) and isinstance(file.format, dict)}
 
 
-def continued_run() -> Path | None:
-    return _CONTINUED.get()[0]
-
-
-@contextmanager
-def continuing(run: Path | None, search: Path | None = None) -> Iterator[None]:
-    """Let settings take what the run in this folder has read, without `resume`. If it is part of `search`, refuse a changed log."""
-    token = _CONTINUED.set((run, search))
-    try:
-        yield
-    finally:
-        _CONTINUED.reset(token)
-
-
 def log_record(lengths: Any) -> dict[str, str]:
     """Identify the bytes of the log that the setting `lengths` names, and its stated format. Without such a file, return {}."""
     log = _log_of(lengths)
@@ -81,15 +63,17 @@ def is_newer(lengths: Any, run: Path) -> bool:
     return StoredRun(run).is_older_than(Path(_log_of(lengths)).expanduser())
 
 
-def restore_lengths(settings: Any, resumed: Path | None, log_has_changed: Callable[[Any, Any], bool]) -> None:
+def restore_lengths(
+    settings: Any,
+    resumed: Path | None = None,
+    search: Path | None = None,
+    log_has_changed: Callable[[Any, Any], bool] = lambda *_: False,
+) -> None:
     """Change unchecked settings in place. A resumed run keeps its lengths; a named policy supplies those of a missing log.
 
+    search            of which the resumed run is a trial; a changed log is a ConfigError there
     log_has_changed   takes the setting `lengths` as it is given, and as it was stored; asked if the run has no digest of the log
     """
-    continued, search = _CONTINUED.get()
-    resumed = continued or resumed
-    if resumed and StoredRun(resumed).exists:
-        _restore_plain_traces(settings, StoredRun(resumed))
     workloads = _entry(settings, "env", "workloads")
     for name, workload in workloads.items() if isinstance(workloads, dict) else ():
         given = _entry(workload, "lengths")
@@ -115,36 +99,16 @@ def restore_lengths(settings: Any, resumed: Path | None, log_has_changed: Callab
             break
 
 
-def _restore_plain_traces(settings: Any, run: StoredRun) -> None:
+def restore_plain_traces(settings: Any, run: StoredRun) -> None:
     """Up to 0.10.0, every trace was read as plain. Such a run keeps that format, and stores it when it continues."""
-    stored = _demands({"env": stored_scenario(run.settings)})
+    stored = _demands(run.settings)
     for demand, former in zip(_demands(settings), stored, strict=False):
         trace, form = _entry(demand, "trace"), _entry(demand, "trace_format") or {}
         was_plain = _entry(former, "trace_format", "format") == "plain" or run.predates("0.11.0")
         is_same_file = isinstance(trace, str) and _exists(trace) and Path(trace).name == Path(_entry(former, "trace") or "").name
         if was_plain and is_same_file and isinstance(form, dict) and not form.get("format"):
             warn_once(f"{trace}: continuing with trace_format.format=plain, as the run in {run.folder} has read it")
-            demand["trace_format"] = form | _PLAIN
-
-
-def as_stored_in(run: Path, settings: Any) -> Any:
-    """Copy settings as plain values, without the format that a run of an earlier release gets when it continues."""
-    settings = json.loads(json.dumps(settings, default=str))
-    for demand in _demands(settings) if StoredRun(run).predates("0.11.0") else ():
-        if stated(_entry(demand, "trace_format") or {}) == _PLAIN:
-            demand["trace_format"] = None
-    limits = _entry(settings, "env", "limits") or {}
-    if limits.get("make_or_buy") == "advised" and _entry(StoredRun(run).settings, "env", "limits", "make_or_buy") is True:
-        limits["make_or_buy"] = True  # the same limit, before cards had that advice
-    files = demand_files(settings)
-    stored = demand_files(StoredRun(run).settings) if files else {}
-    for key in files.keys() & stored.keys():
-        file, former = files[key], stored[key]
-        if any((file.reader, former.reader) in ((None, reader), (reader, None)) for reader in FORMER_READERS):
-            file.set_reader(former.reader)
-            if file.format_key and stated(file.format) == stated(former.format):
-                file.section[file.format_key] = former.section.get(file.format_key)
-    return settings
+            demand["trace_format"] = form | {"format": "plain"}
 
 
 def stated(form: dict[str, Any]) -> dict[str, Any]:

@@ -20,8 +20,11 @@ STAMP_FILE = ".releases.json"
 """The `releases` of all starts, oldest first, and the `cwd` and `output_dir` from which its relative paths start."""
 FROZEN_READERS = "frozen_readers"
 """A key in STAMP_FILE since the last change of a reader. The version cannot show that: a checkout has that of the last release."""
+COMMAND_FILE = ".hydra/overrides.yaml"
+OWN_FILES = ".own_files.json"
+"""By group, what the user's file that the command names has set. Runs up to 0.18.0 lack it."""
 GIVEN_FILE = ".given.json"
-"""The `choices` of files and the `keys` that the user has set. All other settings were defaults. Runs up to 0.17.0 lack it."""
+"""In place of a command, the `choices` of files and the `keys` that a program has set. Runs up to 0.17.0 lack it."""
 READ = ".read_with."
 """In INPUTS_FILE, it joins the key of a file and a digest of its bytes and settings."""
 UNSTAMPED_RELEASES = ("0.10.0", "0.11.0", "0.12.0", "0.13.0")
@@ -58,7 +61,7 @@ class StoredRun:
     @property
     def overrides(self) -> list[str] | None:
         """The command line; None for a run from Python."""
-        file = self.folder / ".hydra" / "overrides.yaml"
+        file = self.folder / COMMAND_FILE
         return list(yaml.safe_load(file.read_bytes()) or ()) if file.exists() else None
 
     @property
@@ -95,7 +98,11 @@ class StoredRun:
 
     @property
     def given(self) -> dict[str, Any]:
-        return self._read_json(GIVEN_FILE, dict, "delete it to continue with the defaults of today")
+        return self._read_json(GIVEN_FILE, dict, "delete it to continue with the stored settings")
+
+    @property
+    def own_files(self) -> dict[str, Any]:
+        return self._read_json(OWN_FILES, dict, "delete it to continue with the stored settings")
 
     @property
     def working_folders(self) -> list[Path]:

@@ -62,7 +62,7 @@ def _providers_trade(get: Lookup) -> bool:
     return _is_on(get("market.payment")) and not any(_is_on(get(key)) for key in others)
 
 
-def _kind_of_training(get: Lookup) -> str:
+def kind_of_training(get: Lookup) -> str:
     if not _is_on(get("market.elastic")):
         return "inelastic"
     if _is_on(get("agents.peer_weight")):
@@ -97,7 +97,7 @@ def can_halve(networks: int, copies: int | None) -> bool:
 
 def default_values(table: Table, keys: Collection[str], get: Lookup) -> dict[str, Any]:
     """Return the defaults of these keys beside the other settings."""
-    kind = _kind_of_training(get)
+    kind = kind_of_training(get)
     row = table.get(kind, {}) | table.get("recorded" if _is_on(get("env.recorded")) else "generated", {})
     if _is_on(get("env.limits.as_trained")) or _is_on(get("env.limits.target_attainment")):
         row[_NODE_LIMITS] = "never"  # a scenario's own limits apply to all markets

@@ -15,7 +15,7 @@ from wwwserve.agents.policies.registry import CARD_FILE
 from wwwserve.agents.training.config.settings import Wandb
 from wwwserve.agents.training.reporting import private_data
 from wwwserve.agents.training.reporting.tracker import Row, Run
-from wwwserve.agents.training.stored.resume import AUTO
+from wwwserve.agents.training.stored.command import AUTO
 from wwwserve.wandb_mode import RunEnvironment, finish_run, resolved, start_run, sync_hint, valid_tags
 
 STEP = "global_step"

@@ -5,8 +5,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import MISSING, asdict, fields, is_dataclass
 from typing import Any, Literal, get_args, get_origin, get_type_hints
 
-from wwwserve.agents.training.config.defaults import can_halve
+from wwwserve.agents.training.config.defaults import SHARE, can_halve
 from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.conf import flatten
 
 BEFORE: dict[str, dict[str, Any]] = {
     "agents": {"copies": 1, "whiten": False, "heads": None, "league": None, "node_limits": "never"},
@@ -21,6 +22,28 @@ BEFORE: dict[str, dict[str, Any]] = {
     },
 }
 """Settings that a former release lacked, and the values that do what it did. For any other, that is its dataclass's default."""
+SELF_PLAY = {"agents.steps": 3_000_000, "agents.ent_coef": 0.003, "agents.league": None, "agents.node_limits": "never"}
+_UNRECORDED: list[tuple[str | None, dict[str, Any]]] = [
+    (None, {SHARE: 1.0}),
+    (None, {"curve_seeds": 16}),
+    ("agents.node_limits", SELF_PLAY),
+    ("agents.activation", SELF_PLAY | {SHARE: 0.0}),
+    ("agents.activation", {SHARE: 0.0, "agents.heads": None}),
+    ("sweep_metric", {"market": "elastic"}),
+    ("sweep_metric", {"market": "elastic", "agents.peer_weight": 0.6}),
+    ("sweep_metric", {"market": "quotes"}),
+    ("sweep_metric", {"market": "wwwserve"}),
+]
+"""Searches and runs from Python up to 0.17.0 do not record what the user has set, so only these defaults can find their folder.
+
+Each row has a key that they lack, and the defaults of that time. No later change of a default needs a row.
+"""
+
+
+def unrecorded_defaults(stored: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yield the former defaults that stored settings without a record of their given keys may have."""
+    keys = dict(flatten(stored))
+    return (values for lacked, values in _UNRECORDED if lacked not in keys)
 
 
 def completed(stored: Mapping[str, Any]) -> dict[str, Any]:
@@ -34,8 +57,8 @@ def completed(stored: Mapping[str, Any]) -> dict[str, Any]:
             values[key] = _filled(kind, values[key], BEFORE.get(key, {}))
     if {"agents", "eval_first_seed"} <= values.keys():
         values = _filled(RunSettings, values, {})
-    agents = values.get("agents")
-    if isinstance(agents, dict) and agents.get("node_limits") == "half" and not can_halve(agents["networks"], agents["copies"]):
+    agents = values.get("agents") or {}
+    if agents.get("node_limits") == "half" and not can_halve(agents.get("networks", 0), agents.get("copies")):
         agents["node_limits"] = "never"  # as 0.17.0 has trained it
     return values
 

@@ -1,37 +1,46 @@
 """Records the content of the files that a run's settings name, so that a restart notices when one has changed."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.config.run_config import RunConfig
-from wwwserve.agents.training.stored.readings import former_reading, reading_digests, scenario_digests
-from wwwserve.atomic_io import write_results
-from wwwserve.conf import ConfigError
+from wwwserve.agents.policies.registry import folder_of, suffix_of
+from wwwserve.agents.training.config.run_settings import RunSettings
+from wwwserve.agents.training.stored.former_settings import completed, plain
+from wwwserve.agents.training.stored.readings import former_scenario, reading_digests, scenario_digests
+from wwwserve.agents.training.stored.run_state import SCENARIO_COPIES, WARM_START_COPY
+from wwwserve.atomic_io import write_results, write_whole
+from wwwserve.conf import YAML, ConfigError, read_yaml, with_value
 from wwwserve.conf.stored_lengths import is_newer, log_record
 from wwwserve.conf.stored_run import INPUTS_FILE, READ, StoredRun
+from wwwserve.envs.config_files import scenario
 from wwwserve.errors import warn_once
 
 _NOT_INPUTS = {"name", "output", "resume", "tracking", "split", "eval_split"}
 
 
 class Inputs:
-    """The data files, policies and Python modules of a run as they are now, by the dotted key of their setting."""
+    """The data files, policies, scenarios and Python modules of a run as they are now, by the dotted key of their setting."""
 
-    def __init__(self, run: RunConfig) -> None:
+    def __init__(self, run: RunSettings) -> None:
         self._title = run.title
         self._values = dict(_flatten(asdict(run)))
-        digests = {key: _content_digest(value, key) for key, value in self._values.items()}
+        self._names = _further_scenarios(asdict(run))
+        self._scenarios = {key: plain(scenario(name)) for key, name in self._names.items()}
+        self._values |= dict(_flatten(self._scenarios))
+        digests = {key: _content_digest(value, key) for key, value in self._values.items() if key not in self._names}
         self._digests = {key: content for key, content in digests.items() if content}
         paths = {key: Path(self._values[key]).expanduser() for key in self._digests}
         self._files = {key: path for key, path in paths.items() if path.is_file()}
         self._logs = {key: value for name in run.env.workloads for key, value in _log_record(run, name).items()}
         self._readings = reading_digests(asdict(run))
-        self._scenarios = {key: name for key, name in self._values.items() if _setting(key) in {"scenario", "mixture"}}
-        for key, name in self._scenarios.items():
+        for key, name in self._names.items():
             self._readings |= scenario_digests(key, name)
 
     def write(self, folder: Path, earlier: Path | None = None) -> None:
@@ -39,6 +48,9 @@ class Inputs:
         stored = StoredRun(earlier).digests if earlier else {}
         logs = {key: value for key, value in stored.items() if key.endswith((".lengths.log", ".lengths.format"))}
         write_results(folder / INPUTS_FILE, self._digests | logs | self._logs | self._readings)
+        for key, name in self._names.items():
+            first = read_yaml(Path(name)) if Path(name).parent.name == SCENARIO_COPIES else {"name": name, "is_migrated": False}
+            _write_copy(_copy_of(key, folder), first["name"], self._scenarios[key], is_migrated=first["is_migrated"])
 
     def unchanged_files(self, folder: Path) -> list[str]:
         """Return the keys whose file has the recorded content, even if its path differs."""
@@ -47,12 +59,10 @@ class Inputs:
 
     def describe_changes(self, folder: Path) -> str | None:
         """Name the inputs whose content or reading differs from the record in `folder`. A missing file is not a change."""
-        for name in self._scenarios.values():
-            if reading := former_reading(name, folder):
-                return reading
         stored = StoredRun(folder).digests
         own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
         changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]
+        changed += [key for key, values in self._scenarios.items() if not _is_as_copied(values, _copy_of(key, folder))]
         reread = [key.partition(READ)[0] for key, reading in self._readings.items() if stored.get(key, reading) != reading]
         settings = ", ".join(f"{key}={self._values[key]}" for key in changed or reread)
         if changed:
@@ -64,13 +74,64 @@ class Inputs:
         if changes:
             raise ConfigError(f"resume: {changes}; {way_out}")
         run = StoredRun(folder)
-        if run.exists and not run.has_digests:  # up to 0.10.0
-            for key, file in self._files.items():
-                if run.is_older_than(file):
-                    warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
+        unrecorded = {key: Path(name) for key, name in self._names.items() if not _copy_of(key, folder).exists()}  # up to 0.18.0
+        for key, file in (unrecorded if run.has_digests else unrecorded | self._files).items():  # digests came with 0.11.0
+            if run.exists and file.is_file() and run.is_older_than(file):
+                warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
 
 
-def with_stored_lengths[Run: RunConfig](run: Run, folder: Path, search: Path | None = None) -> Run:
+def with_copies(settings: dict[str, Any], stored: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+    """Name the run's own copy of a warm start or further scenario that is gone, and of a shipped scenario that has changed."""
+    start = settings["agents"].get("warm_start")
+    if start and (folder / WARM_START_COPY).exists() and folder_of(str(start)) is None:
+        warn_once(f"agents.warm_start: {start} does not exist; using the copy of the run's warm start in {folder}")
+        settings = with_value(settings, "agents.warm_start", f"{folder / WARM_START_COPY}{suffix_of(str(start))}")
+    for key, name in _further_scenarios(settings).items():
+        copy = _copy_of(key, folder)
+        if Path(name).is_file() and not copy.exists() and (former := former_scenario(name, StoredRun(folder))):
+            _write_copy(copy, name, former, is_migrated=True)
+        is_copied = copy.exists() and name in {_further_scenarios(stored).get(key), read_yaml(copy)["name"]}
+        if is_copied and _needs_copy(name, copy):
+            warn_once(f"{key}: {name} is gone, or no longer gives the run's scenario; using the run's copy of it, {copy}")
+            settings = with_value(settings, key, str(copy))
+    return settings
+
+
+def _write_copy(copy: Path, name: str, values: Mapping[str, Any], *, is_migrated: bool) -> None:
+    """`scenario` reads it like a run's config.yaml. A migrated copy has the formats of a former release, which `name` lacks."""
+    write_whole(
+        copy, yaml.safe_dump({"name": name, "is_migrated": is_migrated, "env": values, "market": {}}, sort_keys=False).encode()
+    )
+
+
+def _needs_copy(name: str, copy: Path) -> bool:
+    if name.lower().endswith(YAML):
+        return not Path(name).exists() or read_yaml(copy).get("is_migrated", False)
+    with suppress(ConfigError):
+        return not _is_as_copied(plain(scenario(name)), copy)
+    return True
+
+
+def _further_scenarios(settings: Mapping[str, Any]) -> dict[str, str]:
+    return {key: name for key, name in _flatten(settings) if _setting(key) in {"scenario", "mixture"}}
+
+
+def _copy_of(key: str, folder: Path) -> Path:
+    return folder / SCENARIO_COPIES / f"{key}.yaml"
+
+
+def _is_as_copied(values: dict[str, Any], copy: Path) -> bool:
+    """Files that the scenario names have digests of their own, so their paths may differ. True without a copy."""
+    if not copy.exists():
+        return True
+    before = completed(read_yaml(copy))["env"]
+    for key, path in _flatten(values):
+        if Path(path).suffix and Path(dict(_flatten(before)).get(key, "")).name == Path(path).name:
+            before = with_value(before, key, path)
+    return bool(before == values)
+
+
+def with_stored_lengths[Run: RunSettings](run: Run, folder: Path, search: Path | None = None) -> Run:
     """Give a run the lengths that the one in `folder` has read from the same, unchanged logs. A `search` holds their digests."""
     stored = StoredRun(folder).settings.get("env", {}).get("workloads", {})
     workloads = dict(run.env.workloads)
@@ -91,7 +152,7 @@ def with_stored_lengths[Run: RunConfig](run: Run, folder: Path, search: Path | N
     return run if workloads == run.env.workloads else replace(run, env=replace(run.env, workloads=workloads))
 
 
-def _log_record(run: RunConfig, workload: str) -> dict[str, str]:
+def _log_record(run: RunSettings, workload: str) -> dict[str, str]:
     record = log_record(run.env.workloads[workload].given_log)
     return {f"env.workloads.{workload}.lengths.{key}": value for key, value in record.items()}
 

@@ -3,7 +3,7 @@
 import hashlib
 import math
 from contextlib import suppress
-from dataclasses import asdict, fields, replace
+from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any
 
@@ -11,15 +11,17 @@ import numpy as np
 
 from wwwserve.agents.fingerprint import content_digests
 from wwwserve.agents.jobs import digest
+from wwwserve.agents.training.stored.former_settings import completed, plain
 from wwwserve.agents.training.stored.relative_paths import relocated
-from wwwserve.conf import ConfigError, validate
+from wwwserve.conf import ConfigError, load, validate
 from wwwserve.conf.compose import as_overrides
 from wwwserve.conf.count_format import CountFormat
-from wwwserve.conf.stored_lengths import FORMER_READERS, DemandFile, demand_files, stated
+from wwwserve.conf.stored_lengths import FORMER_READERS, DemandFile, demand_files, restore_plain_traces, stated
 from wwwserve.conf.stored_run import READ, StoredRun
 from wwwserve.envs import waivers
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import recorded, traces
+from wwwserve.envs.scenario import Scenario
 from wwwserve.errors import warn_once
 
 
@@ -38,71 +40,49 @@ def scenario_digests(key: str, name: str) -> dict[str, str]:
     return {f"{key}{READ}{inner}": reading for inner, reading in reading_digests({"env": asdict(scenario(name))}).items()}
 
 
-def former_reading(name: str, run: Path) -> str | None:
-    """Name a file of a further scenario that a stored run has read otherwise. No setting of the run can restore that."""
-    stored = StoredRun(run)
-    reader = stored.former_reader
-    if not stored.exists or not reader:
+def former_scenario(name: str, run: StoredRun) -> dict[str, Any] | None:
+    """Return the values with which a further scenario gives the demand that a former release has read; None if it does as it is."""
+    stored = run.settings
+    if "max_idle_s" in stored["env"]:  # since 0.18.0
         return None
-    settings = {"env": asdict(scenario(name))}
+    settings = {"env": load("env", name)[0], "market": completed(stored)["market"]}
+    before = plain(settings)
+    unchecked = {key: value for key, value in settings["env"].items() if key != "max_idle_s" or value}
+    settings = waivers.with_waivers(settings, waivers.missing_waivers(settings | {"env": unchecked}))
     for key, file in _own_files(settings).items():
-        if not file.reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
-            place = ".".join(filter(None, (file.format_key, file.reader_key)))
-            return f"the run in {run} has read {file.path} with {place}={reader} in {name}, and this release reads other demand"
-    return None
+        reader = None if file.reader else run.former_reader
+        if reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
+            file.set_reader(reader)
+    return None if plain(settings) == before else plain(validate(Scenario, settings["env"], name))
 
 
-def restore_readers(settings: Any, folder: Path) -> None:
-    """Change plain settings in place, so that they read files as the run in `folder` has, or else the sweep that it joins."""
-    runs = [StoredRun(folder)] if StoredRun(folder).exists else _sweep_of(folder)
+def migrate_demand(settings: dict[str, Any], run: StoredRun) -> None:
+    """Write into plain settings what lets them play the demand of a former release's run. Its next start stores that."""
+    restore_plain_traces(settings, run)
     for key, file in _own_files(settings).items():
-        for run in () if file.reader else runs:
-            reader = _former_reader(key, file, run)
-            if reader == "0.10.0" and file.reader_key == "values":
-                warn_once(f"{file.path}: {run.folder} is older than 0.11.0, and may have read counters, gauges and gaps otherwise")
-                break
-            if reader and _has_reader(file, reader):
-                if _reads_otherwise(settings, key, file, reader):
-                    file.set_reader(reader)
-                    warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {run.folder} has read it")
-                break
+        reader = None if file.reader else _former_reader(key, file, run)
+        if reader == "0.10.0" and file.reader_key == "values":
+            warn_once(f"{file.path}: {run.folder} is older than 0.11.0, and may have read counters, gauges and gaps otherwise")
+        elif reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
+            file.set_reader(reader)
+            warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {run.folder} has read it")
+        elif key.endswith(".demand") and not file.reader and "max_idle_s" not in run.settings["env"] and _may_be_counter(key, file):
+            file.set_reader("counts")
+            warn_once(f"{file.path}: continuing with values=counts, as the run in {run.folder} has read it")
+    stored = relocated(run.settings, run)
+    offered = waivers.stated_waivers(stored) | waivers.missing_waivers(stored)
+    if offered and (needed := waivers.needed_waivers(settings, offered)):
+        settings.update(waivers.with_waivers(settings, needed))
+        warn_once(f"continuing with {' '.join(as_overrides(needed))}, as the stored run has played its demand")
 
 
-def restore_demand(settings: Any, folder: Path) -> None:
-    """As `restore_readers`. Refused settings also get the waivers with which that run, or one of its sweep, has played."""
-    restore_readers(settings, folder)
-    runs = [run for run in (StoredRun(folder), *_sweep_of(folder)) if run.exists]
-    for run in runs if runs and waivers.refusal(settings) else ():
-        stored = relocated(run.settings, run)
-        if needed := waivers.needed_waivers(settings, waivers.stated_waivers(stored) | waivers.missing_waivers(stored)):
-            settings.update(waivers.with_waivers(settings, needed))
-            warn_once(f"continuing with {' '.join(as_overrides(needed))}, as the stored run has played its demand")
-            return
-
-
-def _sweep_of(folder: Path) -> list[StoredRun]:
-    return StoredRun.all_in(folder.parent) if (folder.parent / "multirun.yaml").exists() else []
-
-
-def with_former_readers(run: Any, folder: Path) -> Any:
-    """As `restore_readers`, for a RunConfig."""
-    settings = asdict(run)
-    before = {key: file.reader for key, file in demand_files(settings).items()}
-    restore_readers(settings, folder)
-    for key, file in demand_files(settings).items():
-        if file.reader != before[key]:
-            path = [*key.split(".")[:-1], file.format_key or file.reader_key]
-            run = _replaced(run, path, _format(file) if file.format_key else file.reader)
-    return run
-
-
-def _replaced(settings: Any, path: list[str], value: object) -> Any:
-    if not path:
-        return value
-    name, *rest = path
-    if name.isdecimal():
-        return tuple(_replaced(item, rest, value) if index == int(name) else item for index, item in enumerate(settings))
-    return replace(settings, **{name: _replaced(getattr(settings, name), rest, value)})
+def _may_be_counter(key: str, file: DemandFile) -> bool:
+    """Up to 0.17.0, counts that only rise were not refused."""
+    try:
+        _read(key, file, None)
+    except ValueError as error:
+        return f"{key}_format.values" in str(error)
+    return False
 
 
 def _has_reader(file: DemandFile, release: str) -> bool:

@@ -1,64 +1,42 @@
-"""Restores the settings of a stored run, so that it continues as it began, whatever the defaults are today."""
+"""A run continues with the settings in its config.yaml, under the overrides of its command.
 
-import os
-import re
+The files of conf/ are read only for what a command changes and does not spell out, such as another scenario.
+"""
+
 import shlex
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import asdict
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from copy import deepcopy
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hydra.core.config_store import ConfigStore
-from omegaconf import OmegaConf
-
-from wwwserve.agents.policies.registry import folder_of, suffix_of
-from wwwserve.agents.training.config.defaults import can_halve
-from wwwserve.agents.training.stored.relative_paths import relocated, relocated_overrides, repeated_overrides
-from wwwserve.agents.training.stored.run_state import SEE_CONFIG
-from wwwserve.conf import YAML, ConfigError, names, read_yaml
-from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
-from wwwserve.conf.files import merge
-from wwwserve.conf.stored_lengths import as_stored_in
-from wwwserve.conf.stored_run import StoredRun
-from wwwserve.conf.validation import NONE
-from wwwserve.envs.waivers import missing_waivers, stated_waivers, with_waivers
-from wwwserve.errors import warn_once
-from wwwserve.games import game_of
-
-AUTO = "auto"
-WARM_START_COPY = ".warm_start"
-_STORED = "_stored"
-"""The option of a group that stands for the settings in a run's config.yaml."""
-NOT_LEARNED_FROM = (
-    *("name", "output", "tracking", "eval_seeds", "eval_first_seed", "table_episodes", "curve_seeds", "sweep_metric"),
-    *("agents.steps", "agents.time_limit_s", "agents.checkpoint_every", "agents.torch_threads", "agents.eval_split"),
+from wwwserve.agents.training.config.defaults import kind_of_training, setting
+from wwwserve.agents.training.stored.changes import differing_keys, stored_settings, value_at
+from wwwserve.agents.training.stored.command import (
+    AUTO,
+    GROUPS,
+    choices_in,
+    extended,
+    given_text,
+    own_files_of,
+    settings_in,
+    stored_overrides,
+    values_in,
 )
-"""Settings that say how long a run learns, and how it is reported."""
-BEFORE = {
-    "agents": {"copies": 1, "whiten": False, "heads": None, "league": None, "node_limits": "never"},
-    "market": {
-        "most_losses": 0,
-        "engine_model": 1,
-        "quote_peers": 0,
-        "latency_cost": 0,
-        "elastic": 0,
-        "observation_version": 2,
-        "standby": 0,
-    },
-}
-"""Settings that earlier versions did not have, and the values that do what those did."""
-GROUPS = ("env", "market", "agents")
-_TIED_TO_WEIGHTS = {
-    "env": ("name",),
-    "market": ("price_levels",),
-    "agents": ("name", "entries", "observation", "heads", "fixed_levels", "policy_class", "rule", "warm_start", "imitation"),
-}
-"""Settings whose change the weights of a checkpoint cannot follow, even if their shapes fit."""
-
-
-def resume_path(overrides: Sequence[str]) -> Path | None:
-    texts = [text_of(override) for override in overrides if key_of(override) == "resume"]
-    return Path(texts[-1]) if texts and texts[-1] not in {"null", NONE, AUTO} else None
+from wwwserve.agents.training.stored.inputs import with_copies
+from wwwserve.agents.training.stored.readings import migrate_demand
+from wwwserve.agents.training.stored.relative_paths import relocated, repeated_overrides
+from wwwserve.agents.training.stored.run_state import SEE_CONFIG, RunState, checkpoint_files
+from wwwserve.conf import YAML, ConfigError, Layers, flatten, merge, names, validate
+from wwwserve.conf.compose import composed_values, key_of, search_path_in
+from wwwserve.conf.stored_lengths import restore_lengths
+from wwwserve.conf.stored_run import StoredRun
+from wwwserve.conf.unused import warn_of_unused
+from wwwserve.conf.validation import NONE
+from wwwserve.envs.demand import lengths
+from wwwserve.games import game_of
 
 
 def run_folder_of(path: Path) -> Path:
@@ -85,191 +63,145 @@ def stored_command(folder: Path) -> str:
     run = StoredRun(folder)
     if run.overrides is not None:
         return command_of(run.overrides)
-    return default_command(_stored_settings(folder)) if run.exists else "wwwserve train UNKNOWN_SETTINGS"
+    return default_command(run.settings) if run.exists else "wwwserve train UNKNOWN_SETTINGS"
 
 
-def with_stored_settings(
-    kind: type[Any], folder: Path, overrides: Sequence[str], skip: Collection[str] = (), *, needs_files: bool = True
-) -> list[str]:
-    """Prepend the command line of the run in `folder`, and an override for each stored setting that would differ today.
+@dataclass(frozen=True)
+class Continued[Run]:
+    """Makes settings of the dataclass `kind` from those of a stored run. Every method may raise ConfigError."""
 
-    `kind` is the dataclass of the run's settings. Those that `overrides` or `skip` name are not restored, nor those of a group
-    for which `overrides` choose another file. Without `needs_files`, the caller supplies a group whose file is unknown.
-    """
-    run = StoredRun(folder)
-    has_command = run.overrides is not None
-    earlier = relocated_overrides(run.overrides or [], run)
-    overrides = repeated_overrides(overrides, run)
-    given = set(map(key_of, overrides))
-    if _tracker_of([*earlier, *overrides]) != _tracker_of(earlier):
-        earlier = [line for line in earlier if not key_of(line).startswith("tracking.")]
-    lines = [*(line for line in earlier if key_of(line) not in given), *overrides]
-    if not run.exists:
-        return lines
-    stored = relocated(_stored_settings(folder), run)
-    former, chosen = _stored_choices(folder, stored) | _choices(earlier), _choices(lines)
-    if not has_command:
-        for group in sorted(stored.keys() & {"env", "agents"} - former.keys() - chosen.keys()) if needs_files else ():
-            rule = f"has no .hydra/overrides.yaml, and its {group}={stored[group].get('name')} is not in conf/{group}"
-            raise ConfigError(f"resume: {folder} {rule}; add {group}=FILE.yaml with the file of that run")
-        if "tracking" in stored and "tracking" not in given:
-            lines = [f"tracking={stored['tracking']['name']}", *lines]
-    lines = [*(f"{group}={name}" for group, name in former.items() if group not in chosen), *lines]
-    named = {"resume", "tracking", *skip, *map(key_of, lines)} - set(GROUPS)
-    if not has_command and "tracking" not in given:  # so that an offline run stays offline
-        named.remove("tracking")
-    for group, name in chosen.items():
-        is_named_again = group != "market" and not has_command  # the loop below compares the stored names
-        is_gone = name.lower().endswith(YAML) and not _is_readable(Path(name)) and former.get(group) in {name, _STORED}
-        if is_gone or name == _STORED:
-            derived = {"max_requests": None, "max_duels": None} if group == "env" else {}
-            ConfigStore.instance().store(_STORED, derived | stored[group], group)
-            lines = [f"{group}={_STORED}" if key_of(line) == group else line for line in lines]
-        elif name != former.get(group, name) and not is_named_again:
-            named.add(group)
-        elif name.lower().endswith(YAML) and (group in given or group == "env"):  # the user may have edited or moved it
-            named.update(_keys(read_yaml(Path(name)), group))
-    start = values_of(overrides).get("agents.warm_start", stored.get("agents", {}).get("warm_start"))
-    if start and "agents" not in named and (folder / WARM_START_COPY).exists() and folder_of(str(start)) is None:
-        warn_once(f"agents.warm_start: {start} does not exist; using the copy of the run's warm start in {folder}")
-        lines = [line for line in lines if key_of(line) != "agents.warm_start"]
-        lines.append(f"agents.warm_start={quoted(str(folder / WARM_START_COPY) + suffix_of(str(start)))}")
-        named.add("agents.warm_start")
-    return _with_differences(kind, folder, stored, lines, named)
+    kind: type[Run]
+    folder: Path
+    search: Path | None = None  # of which the run is a trial; it holds the command and the digests
 
+    def by_path(self, overrides: Sequence[str]) -> Run:
+        """For resume=PATH, whose overrides add to the stored command. A user's file counts only if they name it."""
+        command = extended(self._record, settings_in(overrides))
+        return self._checked(command, overrides, self._changed_keys(command, choices_in(overrides)))
 
-def _is_readable(file: Path) -> bool:
-    """Whether a YAML file exists, and this process has the resolvers that it uses."""
-    return file.exists() and all(map(OmegaConf.has_resolver, re.findall(r"\$\{([\w.]+):", str(read_yaml(file)))))
+    def by_command(self, overrides: Sequence[str]) -> Run:
+        """For resume=auto, whose overrides repeat the stored command. A run without any progress follows a change wholly."""
+        command = repeated_overrides(settings_in(overrides), self._record)
+        keys = self._changed_keys(command, GROUPS)
+        has_progress = self.search or checkpoint_files(self.folder) or RunState.read(self.folder).score is not None
+        is_changed = keys or values_in(command) != values_in(stored_overrides(self._record))
+        return self._checked(command, command, {""} if is_changed and not has_progress else keys)
 
+    def beside(self, overrides: Sequence[str], first: Sequence[str]) -> Run:
+        """For a new run of a sweep or search. It has the settings of the stored one, and the defaults that its own values select.
 
-def _with_differences(kind: type[Any], folder: Path, stored: Mapping[str, Any], lines: list[str], named: set[str]) -> list[str]:
-    """Prepend an override for each stored setting that `lines` would not give, unless it is `named`."""
-    while True:  # a restored setting can change the defaults of others
-        run = configure_as_given(kind, lines)
-        today = as_stored_in(folder, asdict(run))
-        named.update(group for group in GROUPS if stored.get(group, {}).get("name") != today[group].get("name"))
-        changed = dict(_differences(stored, today, named))
-        if not changed:
-            return lines
-        lines = [*(f"{key}={quoted(value)}" for key, value in changed.items()), *lines]
-        named.update(changed)
+        first   the command of the stored run
+        """
+        command = repeated_overrides(settings_in(overrides), self._record)
+        keys = self._changed_keys(command, () if self.search else GROUPS)
+        try:
+            before = self._composed([*search_path_in(command), *first])
+        except ConfigError:  # its files are gone
+            run = self._checked(command, command, keys)
+            if kind_of_training(partial(value_at, self._stored())) != kind_of_training(partial(setting, run)):
+                raise
+            return run
+        now = self._composed(command)
+        return self._checked(command, command, keys | {"output", *differing_keys(before, now)}, now)
 
+    @property
+    def _record(self) -> StoredRun:
+        return StoredRun(self.search or self.folder)
 
-def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection[str] = ()) -> dict[str, Any]:
-    """Return the stored values of the run in `folder` that differ in `settings`, by dotted key."""
-    stored = _stored_settings(folder)
-    if stated_waivers(settings):
-        stored = with_waivers(stored, missing_waivers(relocated(StoredRun(folder).settings, StoredRun(folder))))
-    if any(WARM_START_COPY in Path(str(one.get("agents", {}).get("warm_start"))).name for one in (stored, settings)):
-        skip = {*skip, "agents.warm_start"}
-    today, skip = as_stored_in(folder, settings), {"resume", *skip}
-    changed = dict(_differences(stored, today, skip))
-    if not changed:
-        return {}
-    elsewhere = dict(_differences(_absolute(relocated(stored, StoredRun(folder))), _absolute(today), skip))
-    return {key: value for key, value in changed.items() if key in elsewhere}
+    def _stored(self) -> dict[str, Any]:
+        run = StoredRun(self.folder)
+        if run.is_from_elsewhere and str(run.working_folders[0]) not in sys.path:  # the run may name Python modules there
+            sys.path.append(str(run.working_folders[0]))
+        return stored_settings(run)
 
+    def _changed_keys(self, command: Sequence[str], read_groups: Iterable[str]) -> set[str]:
+        """Return the keys whose values only conf/ can give, since the command differs from the stored one. "" stands for all."""
+        before, now = values_in(stored_overrides(self._record)), values_in(command)
+        keys = before.keys() - now.keys()
+        keys |= {key for key, value in now.items() if before.get(key, ...) != value and not self._is_stored_choice(key, value)}
+        keys = {key for key in keys if key in GROUPS or key not in now or not _is_spelled_out(key, now[key])}
+        keys |= {key_of(line) for line in command if line.startswith("~") and key_of(line) not in before}
+        recorded = relocated(self._record.own_files, self._record)
+        for group, own in own_files_of([line for line in command if key_of(line) in read_groups]).items():
+            if group in recorded:
+                keys.update(differing_keys(recorded[group], own))
+            else:  # up to 0.18.0
+                written = self._record.hydra_record("config") or StoredRun(self.folder).settings
+                keys.update(key for key, value in flatten(own) if value_at(written, key, ...) != value)
+        return {"" if key == "preset" else key for key in keys if "by_kind" not in key}
 
-def _absolute(value: Any) -> Any:
-    """Read every text as a path, so that two spellings of one path are equal."""
-    if isinstance(value, dict):
-        return {name: _absolute(part) for name, part in value.items()}
-    if isinstance(value, list):
-        return list(map(_absolute, value))
-    return os.path.realpath(value) if isinstance(value, str) else value
+    def _is_stored_choice(self, group: str, option: object) -> bool:
+        """Whether an option that the stored command does not name is the one that the run has had."""
+        if group not in GROUPS or group in choices_in(self._record.overrides or ()):
+            return False
+        choices = self._record.given.get("choices") or value_at(self._record.hydra_record("hydra"), "hydra.runtime.choices") or {}
+        if str(option).lower().endswith(YAML) or group == "preset":
+            return choices.get(group) == Path(str(option)).name or not (choices or self._record.overrides)
+        stored = StoredRun(self.folder).settings.get(group) or {}
+        return option in {choices.get(group) if group != "market" else None, stored.get("name") or game_of(stored).market}
 
+    def _composed(self, command: Sequence[str]) -> dict[str, Any]:
+        """Compose a command today. Where it chooses no other, it has the game of the stored run, and its learner."""
+        stored, chosen = StoredRun(self.folder).settings, choices_in(command)
+        files = {"market": game_of(stored["market"]).market}
+        if self._record.overrides is None and stored["agents"]["name"] in names("agents"):
+            files["agents"] = stored["agents"]["name"]
+        kept = [f"{group}={name}" for group, name in files.items() if chosen.keys().isdisjoint({group, "preset"})]
+        return composed_values(self.kind, [*kept, *command])
 
-def find_by_command(sweep: Path, overrides: Sequence[str]) -> Path | None:
-    """Find the run of a sweep that had these overrides, even if a file has changed since."""
-    return next((folder for folder, stored in _commands_in(sweep) if set(stored) == set(overrides)), None)
+    def _checked(self, command: Sequence[str], given: Sequence[str], keys: set[str], composed: Any = None) -> Run:
+        """Lay the command over the stored settings, and then the `keys` of its composition."""
+        stored = self._stored()
+        layers = Layers(_with_derived_sizes(stored), str(StoredRun(self.folder).config_file))
+        if keys and composed is None:
+            before = choices_in(stored_overrides(self._record))
+            gone = {
+                group for group, option in choices_in(command).items() if before.get(group) == option and _is_gone(group, option)
+            }
+            composed = self._composed([line for line in command if "" in keys or key_of(line) not in gone - keys])
+        for key, value in values_in(command).items():
+            if key not in GROUPS and _is_spelled_out(key, value) and not any(f"{key}.".startswith(f"{other}.") for other in keys):
+                layers.override(key, value, merges=True)
+        for key in sorted(keys):
+            layers.take(key, composed)
+        settings = layers.values | {"resume": given_text("resume", command)}
+        self._restore_lengths(settings, command)
+        settings = with_copies(settings, stored, self.folder)
+        migrate_demand(settings, StoredRun(self.folder))  # the command may have named a file again
+        run = validate(self.kind, settings, layers.locate)
+        warn_of_unused(values_in(given), run.unused_settings())  # type: ignore[attr-defined]
+        return run
 
-
-def _commands_in(sweep: Path) -> Iterator[tuple[Path, list[str]]]:
-    for folder in sorted(sweep.glob("*")):
-        if (overrides := StoredRun(folder).overrides) is not None:
-            yield folder, overrides
-
-
-def find_in_sweep(sweep: Path, settings: Mapping[str, Any], overrides: Sequence[str], fixed: Collection[str]) -> Path | None:
-    """Find the run with these overrides or settings at any position of a sweep. The `fixed` keys are not swept."""
-    if same := find_by_command(sweep, overrides):
-        return same
-    swept = {override for override in overrides if key_of(override) not in fixed}
-    keys = set(map(key_of, swept))
-    for folder, command in _commands_in(sweep):
-        stored = {override for override in command if key_of(override) in keys}
-        skip = NOT_LEARNED_FROM if stored == swept else ()  # otherwise it used the default of a key that is now swept
-        if stored <= swept and StoredRun(folder).exists and not changed_settings(folder, settings, skip):
-            return folder
-    return None
+    def _restore_lengths(self, settings: dict[str, Any], command: Sequence[str]) -> None:
+        restore_lengths(settings, self.folder, self.search, _log_has_changed)
+        in_files: dict[str, Any] = {}
+        for own in (relocated(self._record.own_files, self._record) | own_files_of(command)).values():
+            in_files = merge(in_files, own)
+        restore_lengths(in_files, self.folder, self.search, _log_has_changed)  # only to report a log that has changed
 
 
-def refuse_changes(folder: Path, settings: Mapping[str, Any], skip: Collection[str], way_out: str) -> None:
-    changed = [f"{key}={quoted(value)}" for key, value in changed_settings(folder, settings, skip).items()]
-    if changed:
-        more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
-        raise ConfigError(f"resume: this run changes settings of the one in {folder}, which has {changed[0]}{more}; {way_out}")
+def _is_spelled_out(key: str, value: object) -> bool:
+    """Null and `auto` may ask for a default of the learner or of the evaluation, and a list of values needs --multirun."""
+    if value in (None, NONE, AUTO):
+        return key.rpartition(".")[0] != "agents" and key not in {"eval_seeds", "curve_seeds"}
+    return isinstance(value, str | int | float | list | dict) and "${" not in str(value)
 
 
-def check_changes(folder: Path, settings: Mapping[str, Any]) -> None:
-    """Report where the weights of the run in `folder` were learned under other settings; other entries are a ConfigError."""
-    for key, value in changed_settings(folder, settings).items():
-        group, _, name = key.partition(".")
-        fact = f"resume: the weights in {folder} were learned with {key}={quoted(value)}"
-        if key == "agents.entries":
-            raise ConfigError(f"{fact}, got {settings[group][name]}; keep these entries, or start again without resume")
-        if name.partition(".")[0] in _TIED_TO_WEIGHTS.get(group, ()):
-            warn_once(f"{fact}; this run has another value, but starts from the same weights")
+def _is_gone(group: str, option: object) -> bool:
+    return not Path(str(option)).exists() if str(option).lower().endswith(YAML) else option not in names(group)
 
 
-def _stored_settings(folder: Path) -> dict[str, Any]:
-    stored = StoredRun(folder).settings
-    env = stored.get("env", {})
+def _with_derived_sizes(stored: dict[str, Any]) -> dict[str, Any]:
+    """Let the sizes of tables follow an override of their slots."""
+    settings = deepcopy(stored)
     for size, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
-        if env.get(size) == env.get(slots):
-            env.pop(size, None)  # derived from the slots
-    agents = stored.get("agents", {})
-    if agents.get("node_limits") == "half" and not can_halve(agents["networks"], agents["copies"]):
-        agents["node_limits"] = "never"  # as 0.17.0 has trained it
-    return merge({group: values for group, values in BEFORE.items() if group in stored}, stored)
+        if settings["env"].get(size) == settings["env"].get(slots):
+            settings["env"][size] = None
+    return settings
 
 
-def _tracker_of(overrides: Sequence[str]) -> str:
-    return next((text_of(override) for override in reversed(overrides) if key_of(override) == "tracking"), "wandb")
-
-
-def _choices(overrides: Sequence[str]) -> dict[str, str]:
-    return {key_of(override): text_of(override) for override in overrides if key_of(override) in GROUPS}
-
-
-def _stored_choices(folder: Path, stored: Mapping[str, Any]) -> dict[str, str]:
-    """Return the file of each group, as far as it is known; a run from Python has no record of Hydra's."""
-    if record := StoredRun(folder).hydra_record("hydra"):
-        choices = record["hydra"]["runtime"]["choices"]
-        if choices.get("market") == "open" and not stored["market"].get("payment"):  # the default gave way to fixed prices
-            choices["market"] = "elastic"
-        return {group: choices[group] for group in GROUPS if group in choices}
-    named = {group: stored[group]["name"] for group in ("env", "agents") if stored.get(group, {}).get("name") in names(group)}
-    return named | ({"market": game_of(stored["market"]).market} if "market" in stored else {})
-
-
-def _keys(values: Mapping[str, Any], prefix: str) -> Iterator[str]:
-    for name, value in values.items():
-        yield from _keys(value, f"{prefix}.{name}") if isinstance(value, dict) and name != "lengths" else [f"{prefix}.{name}"]
-
-
-def _differences(stored: Any, today: Any, named: Collection[str], key: str = "") -> Iterator[tuple[str, Any]]:
-    """Yield the dotted keys and values of stored settings that differ today, and are not named."""
-    if key in named or stored == today:
-        return
-    if key == "env.providers" and len(stored) == len(today):
-        stored, today = dict(enumerate(stored)), dict(enumerate(today))
-    if not isinstance(stored, dict) or not isinstance(today, dict):
-        yield key, stored
-        return
-    for name, value in stored.items():
-        if name in today:
-            yield from _differences(value, today[name], named, f"{key}.{name}" if key else name)
-        elif key.startswith(("env.workloads", "env.delay_s")):  # whose keys are the user's
-            yield from _differences(value, None, named, f"{key}.{name}")
+def _log_has_changed(given: str | Mapping[str, object], stored: Mapping[str, object]) -> bool:
+    try:
+        return lengths.resolve(given) != lengths.resolve(stored)
+    except ValueError:  # a log that has just been rotated is empty
+        return True

@@ -12,16 +12,26 @@ from typing import Any, Self
 import yaml
 from filelock import FileLock, Timeout
 
-from wwwserve.agents.fingerprint import without_unused
-from wwwserve.agents.jobs import digest
 from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.conf.stored_run import CONFIG_FILE, FROZEN_READERS, GIVEN_FILE, INPUTS_FILE, STAMP_FILE, STATE_FILE, StoredRun
+from wwwserve.conf.stored_run import (
+    CONFIG_FILE,
+    FROZEN_READERS,
+    GIVEN_FILE,
+    INPUTS_FILE,
+    OWN_FILES,
+    STAMP_FILE,
+    STATE_FILE,
+    StoredRun,
+)
 from wwwserve.errors import warn_once
 from wwwserve.packages import version
 
 CHECKPOINT_FILE = "checkpoint.pt"
+WARM_START_COPY = ".warm_start"
+SCENARIO_COPIES = ".scenarios"
+"""Holds the values of each further scenario, such as those of a mixture, under the key of its setting."""
 _VARIANT_FILE = ".variant"
 """Apart from STATE_FILE, in which 0.13.0 refuses further keys."""
 SEE_CONFIG = "  # with the config below"
@@ -75,13 +85,11 @@ def store_settings(folder: Path, settings: Mapping[str, Any], earlier: Path | No
     stays_elsewhere = earlier == folder and StoredRun(folder).is_from_elsewhere  # its command may be repeated once more
     cwd = StoredRun(folder).working_folders[0] if stays_elsewhere else Path.cwd()
     places = {"cwd": str(cwd), "output_dir": str(folder.resolve())}
+    stamp = {"releases": [*stamps, version()], FROZEN_READERS: True, **places}
+    if not StoredRun(folder).exists:  # after a kill, settings without a stamp would be taken for a former release's
+        write_results(folder / STAMP_FILE, stamp)
     write_whole(folder / CONFIG_FILE, yaml.safe_dump(settings, sort_keys=False).encode())
-    write_results(folder / STAMP_FILE, {"releases": [*stamps, version()], FROZEN_READERS: True, **places})
-
-
-def auto_folder(settings: object) -> Path:
-    """Name the folder of a run with resume=auto that was given none. A setting that 0.13.0 lacked counts only if it is on."""
-    return Path("runs/auto", digest(without_unused(settings, {"as_trained": (False,)}), ())[:12])
+    write_results(folder / STAMP_FILE, stamp)
 
 
 def checkpoint_files(folder: Path, after_steps: int = -1) -> list[Path]:
@@ -97,7 +105,7 @@ def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
     if not files:
         return
     backup = new_folder(folder / "replaced")
-    records = STATE_FILE, _VARIANT_FILE, GIVEN_FILE, INPUTS_FILE, STAMP_FILE
+    records = STATE_FILE, _VARIANT_FILE, GIVEN_FILE, OWN_FILES, INPUTS_FILE, STAMP_FILE, f"{SCENARIO_COPIES}/*.yaml"
     for pattern in (CONFIG_FILE, "metrics.csv", "evaluation.json", *records, ".hydra/*.yaml"):
         for file in folder.glob(pattern):
             write_whole(backup / file.relative_to(folder), file.read_bytes())

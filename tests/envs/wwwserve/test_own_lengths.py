@@ -148,9 +148,15 @@ def test_a_card_replaces_a_deleted_log(mine, tmp_path):
     assert configure(Settings, [f"env={mine}", f"policies=['{tmp_path}']"], "evaluate").env == env
 
 
+def store_run(mine, folder):
+    (folder / "config.yaml").write_text(yaml.safe_dump(asdict(configure(RunConfig, [f"env={mine}"]))))
+    (folder / ".hydra").mkdir()
+    (folder / ".hydra/overrides.yaml").write_text(yaml.safe_dump([f"env={mine}"]))
+    (folder / "checkpoint.pt").touch()
+
+
 def test_a_resumed_run_keeps_its_lengths_unless_another_log_is_named(mine, tmp_path):
-    env = asdict(scenario(mine))
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump({"env": env, "market": {}}))
+    store_run(mine, tmp_path)
     for name in ("log.csv", "other.csv"):
         (tmp_path / name).write_text(HEAD + "1,1\n")
     line = [f"env={mine}", "resume=auto", f"hydra.run.dir={tmp_path}"]
@@ -164,7 +170,7 @@ def test_a_resumed_run_warns_if_its_log_has_changed(mine, tmp_path, caplog, rows
     log = tmp_path / "log.csv"
     log.write_text(HEAD + "5,5\n")
     env = scenario(mine)
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump({"env": asdict(env), "market": {}}))
+    store_run(mine, tmp_path)
     log.rename(tmp_path / "rotated.csv")
     if rows is not None:
         log.write_text(HEAD + rows)
