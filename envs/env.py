@@ -11,6 +11,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import repeat
 from pathlib import Path
 from typing import Any
 
@@ -29,12 +30,13 @@ from wwwserve.envs.recent_steps import RecentSteps
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Rendered, Renderer
 from wwwserve.envs.scenario import RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
+from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.games import FLEET, default_game, game_of
 from wwwserve.limits import FrontDoor
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig, put
+from wwwserve.market.observation import AT
 
 type ByAgent[Thing] = dict[str, Thing]
 __all__ = ["MarketAECEnv", "MarketParallelEnv", "env", "parallel_env", "raw_env"]
@@ -194,8 +196,7 @@ class MarketView(Rendered):
             if self.selection:
                 vars(self.action_spaces[agent])["selection"] = self.selection  # `export` finds it in a trained model
             with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms)
-        entries = len(self.selection.entry_indices) if self.selection else self.batch.observation_size
-        self.recent_steps = RecentSteps(self.batch.masks[0], entries)
+        self.recent_steps = RecentSteps(self.batch.masks[0])
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
@@ -336,7 +337,7 @@ class MarketView(Rendered):
         return self._over()
 
     def _over(self) -> bool:
-        return bool(self.batch.truncated[0]) or self.cycles >= (self.max_cycles or math.inf)
+        return bool(self.batch.truncated.item(0)) or self.cycles >= (self.max_cycles or math.inf)
 
     def _masks(self) -> NDArray[np.int8]:
         return flat_masks(self._head_masks(), self._sizes) if self._flat else self._head_masks()
@@ -349,35 +350,37 @@ class MarketView(Rendered):
         """Return observations by agent, as rows of one copy that later steps do not change."""
         rows = self.batch.observations[0]
         rows = rows.take(self.selection.entry_indices, axis=1) if self.selection else rows.copy()
-        self.recent_steps.note_observations(rows, self.batch.masks[0])
+        self.recent_steps.note_observations(rows, self.batch.masks)
         if not self._dict:
             return dict(zip(self.possible_agents, rows, strict=False))  # exhausting an array raises an error, which is slow
-        pairs = zip(self.possible_agents, rows, self._masks(), strict=True)
+        pairs = zip(self.possible_agents, rows, self._masks(), strict=False)
         return {agent: {"observation": row, "action_mask": mask} for agent, row, mask in pairs}
 
     def _parts(self) -> dict[str, dict[str, Any]]:
         """Return the info of each agent; it has the mask if no observation holds that."""
         batch = self.batch
-        columns = batch.reward_parts[0], batch.latencies[0], batch.dollars[0], is_online(batch.observations[0])
-        rows = zip(self.possible_agents, *map(np.ndarray.tolist, columns), self._invalid, self._masks(), strict=False)
-        infos: dict[str, dict[str, Any]] = {
-            agent: {
-                "attained": attained,
-                "missed": missed,
-                "wealth": wealth,
-                "energy": energy,
-                "invalid_action": invalid,
-                "latency": latency,
-                "dollars": dollars,
-                "action_mask": mask,
-                "online": online,
-            }
-            for agent, (attained, missed, wealth, energy), latency, dollars, online, invalid, mask in rows
-        }
-        for key, applies in ("latency", batch.latency_weight), ("dollars", batch.terms.elastic), ("action_mask", not self._dict):
-            if not applies:
-                for info in infos.values():
-                    del info[key]
+        absent = repeat(None)
+        rows = zip(
+            self.possible_agents,
+            batch.reward_parts.tolist()[0],
+            self._invalid,
+            batch.latencies.tolist()[0] if batch.latency_weight else absent,
+            batch.dollars.tolist()[0] if batch.terms.elastic else absent,
+            absent if self._dict else self._masks(),
+            batch.observations[0, :, AT.online].tolist(),
+            strict=False,
+        )
+        infos: dict[str, dict[str, Any]] = {}
+        for agent, (attained, missed, wealth, energy), invalid, latency, dollars, mask, online in rows:
+            info = {"attained": attained, "missed": missed, "wealth": wealth, "energy": energy, "invalid_action": invalid}
+            if latency is not None:
+                info["latency"] = latency
+            if dollars is not None:
+                info["dollars"] = dollars
+            if mask is not None:
+                info["action_mask"] = mask
+            info["online"] = online > 0.0
+            infos[agent] = info
         return infos
 
     def _levels(self, actions: list[Any]) -> NDArray[np.int64]:
@@ -440,7 +443,7 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
         if len(actions) != len(chosen):
             raise ValueError(self._say_agents(actions))
         over = self._advance(self._levels(chosen))
-        rewards = dict(zip(agents, self.batch.rewards[0].tolist(), strict=True))
+        rewards = dict(zip(agents, self.batch.rewards.tolist()[0], strict=False))
         if over:
             self.agents = []
             self._allows_empty_step = True

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
-from gymnasium.spaces import flatdim
 from gymnasium.vector import AutoresetMode, VectorEnv
 from gymnasium.vector.utils import batch_space
 from numpy.typing import NDArray
@@ -67,7 +66,7 @@ class MarketVectorEnv(Rendered, VectorEnv[NDArray[np.float32], NDArray[np.int64]
             self.single_action_space = self._selection.action_space()
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
-        self.recent_steps = RecentSteps(self._masks, flatdim(self.single_observation_space))
+        self.recent_steps = RecentSteps(self._masks)
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, dict[str, Any]]:
         """Start the first episodes of a seed; without one the next episodes of the seed in use.

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
-from gymnasium.spaces import MultiDiscrete, flatdim
+from gymnasium.spaces import MultiDiscrete
 from numpy.typing import NDArray
 from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
@@ -64,7 +64,7 @@ class MarketVecEnv(Rendered, VecEnv):
             super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
         for market in markets_of(batch)[:1]:
             with_training_terms(self.action_space, market.scenario.decision_interval_s, market.terms)
-        self.recent_steps = RecentSteps(self._masks, flatdim(self.observation_space))
+        self.recent_steps = RecentSteps(self._masks)
         self._seed: int | None = None
         self._fresh = True
         self._whole_lengths = {market.steps_per_episode for market in markets_of(batch) if market.stagger}

@@ -77,7 +77,7 @@ class MarketTorchEnv(Rendered, EnvBase):  # type: ignore[misc]  # TorchRL has an
         self.selection = view.selection
         self.action_space = view.action_space(view.possible_agents[0])  # of one provider; it carries what `export` needs
         self._selected = view.selection or Selection(batch.observation_size, terms.markups)
-        self.recent_steps = RecentSteps(np.concatenate(batch.masks), len(self._selected.entry_indices))
+        self.recent_steps = RecentSteps(np.concatenate(batch.masks))
         self._is_flat = not self.action_space.shape
         self._is_strict = arguments.get("invalid_action") == "raise"
         self._awaits_seed = batch.view_arrays["torchrl_awaits_seed"] = np.ones(networks, np.bool_)

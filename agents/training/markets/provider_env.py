@@ -81,8 +81,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
             self.market.observation_space(self._name),
             self.market.action_space(self._name),
         )
-        entries = gymnasium.spaces.flatdim(self.observation_space)
-        self.recent_steps = self.market.recent_steps = RecentSteps(self.market.batch.masks[0, :1], entries, first=provider)
+        self.recent_steps = self.market.recent_steps = RecentSteps(self.market.batch.masks[0], provider)
 
     @property
     def others(self) -> PolicyLike:
