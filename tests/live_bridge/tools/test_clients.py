@@ -13,7 +13,6 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.fake.requests import parse_completion_request
 from live_bridge.engine.fake.server import FakeEngineServer
-from live_bridge.errors import UserError
 from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.fields import NO_LIMIT, restricted_fields
 from live_bridge.execution.request import FORECAST_HEADER, parse_request
@@ -129,7 +128,7 @@ def test_simulated_providers_forecast_as_nodes_do_unless_the_user_chooses(tmp_pa
 
 
 @pytest.mark.parametrize("is_new", [False, True])
-async def test_a_stored_check_gets_more_episodes_only_if_it_began_with_ordinary_clients(tmp_path, monkeypatch, is_new):
+async def test_a_stored_check_gets_more_episodes_with_the_clients_that_it_began_with(tmp_path, monkeypatch, is_new):
     calibration = {"drift": 0.0, "start_s": [60.0]} | ({ORDINARY_CLIENTS: True} if is_new else {})
     play = AsyncMock(side_effect=InterruptedError)
     monkeypatch.setattr(Steps, "_calibrate", AsyncMock(return_value=calibration))
@@ -138,9 +137,9 @@ async def test_a_stored_check_gets_more_episodes_only_if_it_began_with_ordinary_
     monkeypatch.setattr(sizing, "simulate", known_gains)
     monkeypatch.setattr(compare_simulator, "simulate_observed", lambda *_: (episode({"p": []}, [request()]), {"p": None}))
     monkeypatch.setattr(compare_simulator, "play", play)
-    with pytest.raises(InterruptedError) if is_new else pytest.raises(UserError, match="--out: .* name a new folder"):
+    with pytest.raises(InterruptedError):
         await Steps(experiment(tmp_path), None).run()
-    assert play.called == is_new
+    assert bool(play.call_args.args[1].demand[0].client.application) == is_new
 
 
 @pytest.mark.parametrize(
