@@ -20,6 +20,7 @@ from wwwserve.errors import warn_once
 from wwwserve.games import Game, game_of
 from wwwserve.limits import AS_TRAINED, DEFAULT_NODE, OwnerLimits
 from wwwserve.market.market_config import MarketConfig
+from wwwserve.reserve_model import LEARNED
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
@@ -71,11 +72,11 @@ def limits_on_card(name: str, card: Mapping[str, Any], simulation: Simulation) -
     env = simulation.env
     if not simulation.market.payment or env.buyers or env.front_door or name == "local_only":
         return None
-    if re.split("[:+]", name)[0] in NODE_POLICIES:
+    advice = advice_of(card)
+    if re.split("[:+]", name)[0] in NODE_POLICIES and advice.reserve in (None, LEARNED):
         return DEFAULT_NODE
     if not card:
         return None if env.limits.target_attainment else AS_TRAINED
-    advice = advice_of(card)
     if not advice.reserve:
         return None
     return {"reserve": advice.reserve} if card["advice"].get("as_trained") is False else advice.limits

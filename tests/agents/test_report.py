@@ -144,7 +144,13 @@ def test_a_run_states_the_verdict_curve_and_steps_of_its_exported_policy(seeds, 
     assert f"│{everyone.sum() / episodes:,.0f}│{leads[0]:+,.0f}[" in own_row and f"]│{leads[2]:+,.0f}[" in own_row
     assert rival_row.startswith("│tuned_pricing_rule│") and f"│{rivals.sum() / episodes:,.0f}│" in rival_row
     assert re.search(rf"\n\nAmong providers .* one owner .*\nServed as trained on {episodes} .*\n\nwatch it.*\n.*\nexploit it", out)
-    assert "curve/tuned_pricing_rule" in scores
+    assert "curve/tuned_pricing_rule" in scores and f"Played {stored['rival']['played_under']}" in out
+    for_marl_eval = json.loads((tmp_path / "marl_eval.json").read_text())
+    printed = for_marl_eval["wwwserve"]["tiny served as trained"]["ppo_tiny"]["run_0"]["absolute_metrics"]
+    assert [np.mean(printed[name]) for name in ("welfare", "owner_gain")] == pytest.approx(
+        [everyone.sum() / episodes, leads[2]], rel=1e-5
+    )
+    assert list(for_marl_eval) == ["wwwserve", "wwwserve_learning", "wwwserve_baselines"]
     assert out.count("means of") == 1 and (len(stored["served"]), len(stored["validation"])) == (4, 2)
     own = stored["policies"]["ppo_tiny"]
     assert own["agent_steps"] == 66_883_840 + 144

@@ -1,7 +1,7 @@
 """Compares the policy of a run with others, and states the result in sentences. All figures are means over episodes."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from rich.table import Table
@@ -12,6 +12,8 @@ from wwwserve.agents.evaluation.metrics import Array
 from wwwserve.agents.evaluation.results import Evaluation, mean_of
 from wwwserve.agents.evaluation.scoring import Scores, Seat
 from wwwserve.agents.evaluation.served import served_metrics
+from wwwserve.agents.evaluation.trained_game import describe_limits
+from wwwserve.limits import OwnerLimits
 from wwwserve.reserve_model import LEARNED
 
 _GPU_COLUMNS = {"attainment": ("attainment", ".1%"), "gpu_cost": ("GPU cost", ".0%")}
@@ -28,19 +30,24 @@ class Comparison:
     is_served: bool = False
     condition: str = ""  # the limits, where a report has several comparisons
     metric: str = "welfare"  # that is compared
+    limits: Mapping[str, str] = field(default_factory=dict)  # of the subject and the reference, as `describe_limits` says them
 
     @classmethod
     def with_baselines(cls, evaluation: Evaluation, subject: str) -> Comparison:
-        metrics = {name: {**one.metrics, "welfare": one.metrics["unshaped_welfare"]} for name, one in evaluation.played.items()}
+        metrics = {
+            name: {**one.metrics, "welfare": one.metrics["unshaped_welfare"], "shaped_welfare": one.metrics["welfare"]}
+            for name, one in evaluation.played.items()
+        }
         plain = replace(evaluation, played={name: replace(one, metrics=metrics[name]) for name, one in evaluation.played.items()})
         other = "other " if evaluation.played[subject].agent_steps is None else ""
         kind = "baseline" if evaluation.is_elastic else "decentralised baseline"
         return cls(metrics, subject, plain.best_baseline(subject), f"the best {other}{kind}")
 
     @classmethod
-    def as_served(cls, results: Mapping[Seat, Scores], subject: Seat, shipped: Seat) -> Comparison:
+    def as_served(cls, results: Mapping[Seat, Scores], subject: Seat, shipped: Seat, scenario: OwnerLimits) -> Comparison:
         metrics = {_name(seat): served_metrics(scores) for seat, scores in results.items()}
-        return cls(metrics, _name(subject), _name(shipped), "the default provider", is_served=True)
+        limits = {_name(seat): describe_limits(scenario, seat.limits) for seat in (subject, shipped)}
+        return cls(metrics, _name(subject), _name(shipped), "the default provider", is_served=True, limits=limits)
 
     @property
     def title(self) -> str:
@@ -94,6 +101,13 @@ def comparison_table(comparison: Comparison, owner: Comparison | None, *, has_gp
         cells += [statistics.cell(gain if name == subject else None, "+,.0f") for gain in gains.values()]
         table.add_row(*map(Text, (name, *cells)))
     return table
+
+
+def describe_played(comparison: Comparison) -> str:
+    """Say under which limits the policies of `comparison_table` have played."""
+    if len(set(comparison.limits.values())) == 1:
+        return f"Played {comparison.limits[comparison.subject]}."
+    return "\n".join(f"Played {limits}: {name}." for name, limits in comparison.limits.items())
 
 
 def describe_learning(curve: Sequence[tuple[float, float]]) -> list[str]:

@@ -2,14 +2,15 @@
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from itertools import product
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from wwwserve.agents.evaluation.scoring import Array, Scores, Seat, lead_over_rent, owner_gain, score
 from wwwserve.agents.evaluation.served import COLUMNS, control, served_rows, shipped_provider, target_of
 from wwwserve.agents.evaluation.statistics import cell, estimate, margin_of_error, mean, standard_error
+from wwwserve.agents.evaluation.trained_game import limits_on_card
 from wwwserve.agents.policies.registry import THIS_POLICY
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.config.run_settings import FEW_EPISODES, RunSettings
@@ -44,6 +45,10 @@ class Advice:
     make_or_buy: bool | None = None
     make_or_buy_reason: str | None = None
     gain_alone: float | None = None  # of the first member, as a share of its rent
+
+    @property
+    def on_card(self) -> dict[str, Any]:
+        return {key: value for key, value in asdict(self).items() if value is not None}
 
     def __str__(self) -> str:
         limit = "" if self.make_or_buy is None else f", {'with' if self.make_or_buy else 'without'} the make-or-buy limit"
@@ -88,6 +93,11 @@ def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int)
     if run.is_short and limit[0]:
         sentences.append(f"It keeps the limit, since {limit[1]}.")
     return Advised(served, advice, results, sentences)
+
+
+def seat_as_advised(run: RunSettings, policy: Path, advice: Advice, label: str) -> Seat:
+    """Seat the run's policy as every command will, once its card has this advice."""
+    return Seat(str(policy.resolve()), limits_on_card(policy.name, {"advice": advice.on_card}, run), label)
 
 
 def _if_few(episodes: int) -> str:
@@ -166,6 +176,11 @@ def advise_fine_tuning(run: RunSettings, settings: FineTuning, policy: Path, tra
     shipped = shipped_provider(run.market)
     candidates = [Seat(str(policy.resolve()), {"reserve": reserve}, THIS_POLICY) for reserve in (FALLBACK, LEARNED)]
     advised, reason, validation = _advise(run, settings, candidates, shipped)
+    if advised in candidates:  # the result is that of its card's game
+        chosen = seat_as_advised(run, policy, Advice(THIS_POLICY, advised.limit("reserve"), target_of(run), reason), THIS_POLICY)
+        if chosen.limit("reserve") == advised.limit("reserve"):  # a market without asks has no such game
+            candidates[candidates.index(advised)] = chosen
+            advised = chosen
     results = _score(run, candidates, run.eval_seeds, tracker, steps)
     advice, sentences = _explain(run, results, advised, shipped, reason + _if_few(settings.validation_episodes))
     return Advised(results, advice, validation, sentences)

@@ -9,15 +9,16 @@ from typing import TYPE_CHECKING, Any
 from wwwserve.agents.evaluation.report import summary
 from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.scoring import Seat, score
+from wwwserve.agents.evaluation.scoring import score
 from wwwserve.agents.evaluation.served import served_metrics, shipped_provider
 from wwwserve.agents.evaluation.statistics import Estimate, mean, paired_difference
+from wwwserve.agents.evaluation.trained_game import describe_limits
 from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import read_card, stage_steps
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.config.settings import FineTuning
-from wwwserve.agents.training.reporting.advice import Advice, Results, advise_fine_tuning, advise_reserve
+from wwwserve.agents.training.reporting.advice import Advice, Results, advise_fine_tuning, advise_reserve, seat_as_advised
 from wwwserve.agents.training.reporting.commands import advised_commands, next_commands
 from wwwserve.agents.training.reporting.tracker import Tracker
 from wwwserve.agents.training.result import METRICS, Result
@@ -58,12 +59,13 @@ def play_verdict(run: RunSettings, result: Result, baselines: "Baselines") -> Co
         advance()
         metrics[rule] = served_metrics(baselines.verdict(rule))
         advance()
-    return Comparison(metrics, subject.name, rule, "the game's best rule")
+    return Comparison(metrics, subject.name, rule, "the game's best rule", limits={subject.name: describe_limits(run.env.limits)})
 
 
 def assess(run: RunSettings, result: Result, verdict: Comparison | None = None) -> Assessment:
     """Compare a policy or a rule with the baselines."""
-    comparison = Comparison.with_baselines(result.evaluation, result.subject)
+    played_under = describe_limits(run.env.limits)
+    comparison = replace(Comparison.with_baselines(result.evaluation, result.subject), limits={result.subject: played_under})
     if result.evaluation.played[result.subject].dispatch == "front_door" and not run.env.front_door:
         warn_once(f"{result.subject} has a fleet's reward, so its welfare is not comparable with the baselines'; use env=fleets")
         comparison = replace(comparison, reference=None)
@@ -73,7 +75,9 @@ def assess(run: RunSettings, result: Result, verdict: Comparison | None = None) 
         return Assessment(comparison, comparison, curves, sentences, [summary.describe_lead(comparison)])
     sentences = learning + summary.describe_verdict(verdict, comparison)
     lead = _shaped_lead(verdict)
-    stored = {"verdict": {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead)}}
+    stored = {
+        "verdict": {"rule": verdict.reference, "episodes": verdict.episodes, "lead": rounded(lead), "played_under": played_under}
+    }
     conclusion = [summary.describe_lead(verdict)]
     return Assessment(comparison, verdict, curves, sentences, conclusion, stored=stored, metrics=lead_metrics("lead", lead))
 
@@ -90,18 +94,15 @@ def assess_policy(
     assert result.policy
     notes = _score_quote(run, result, tracker)
     rule, seed, name = run.game.rival, run.eval_first_seed, result.subject
-    meets_rival = bool(verdict and run.trains_provider and run.market.payment) and rule in result.evaluation.played and rule != name
     served, advice, validation, advised = advise_reserve(run, result.policy, tracker, result.agent_steps)
     plain = assess(run, result, verdict)
     sentences = [*plain.sentences, *notes, *advised]
     plain = replace(plain, sentences=sentences, notes=advised, served=served, validation=validation, advice=advice)
-    if not (verdict and advice and meets_rival):
+    if advice is None or rule == name:
         return plain
 
     episodes = baselines.served_episodes
-    subject = Seat(
-        str(result.policy.resolve()), {"reserve": advice.reserve, "as_trained": True, "make_or_buy": advice.make_or_buy}, name
-    )
+    subject = seat_as_advised(run, result.policy, advice, name)
     peers = subject.with_policy(rule, rule)
     with progress_bar("lead as trained", 3) as advance:
         everyone = served_metrics(score(run, subject, episodes, seed))
@@ -110,12 +111,13 @@ def assess_policy(
         advance()
         among_peers = baselines.served(peers)
         rival, best = baselines.best_rival() if baselines.chooses_limits else (peers, among_peers)
-        metrics = {**verdict.metrics, rule: served_metrics(baselines.verdict(rule))}
+        in_scenario = baselines.verdict(rule) if verdict else score(run, rule, run.eval_seeds, seed)
+        metrics = {name: plain.verdict.metrics[name], rule: served_metrics(in_scenario)}
         advance()
     rivals = served_metrics(best)
-    as_trained = Comparison(
-        {name: everyone, rule: rivals}, name, rule, "the best rule that a node can run", condition="Served as trained"
-    )
+    played_under = {seat.label: describe_limits(run.env.limits, seat.limits) for seat in (subject, rival)}
+    role = "the best rule that a node can run"
+    as_trained = Comparison({name: everyone, rule: rivals}, name, rule, role, condition="Served as trained", limits=played_under)
     owner = replace(
         as_trained, metrics={name: alone, rule: served_metrics(among_peers)}, condition="One owner", metric="own_reward"
     )
@@ -124,7 +126,7 @@ def assess_policy(
 
     leads = {"lead_as_trained": as_trained.lead, "lead_without_limits": _shaped_lead(unlimited), "owner_gain": owner.lead}
     stored: dict[str, Any] = {"rule": rule, "episodes": episodes, **{key: rounded(lead) for key, lead in leads.items()}}
-    stored["episodes_without_limits"] = verdict.episodes
+    stored |= {"episodes_without_limits": unlimited.episodes, "played_under": played_under[name]}
     per_seed = {key: everyone[key] for key in ("welfare", "attainment", "gpu_cost")}
     per_seed["owner_gain"] = alone["own_reward"] - owner.metrics[rule]["own_reward"]
     stored["per_seed"] = {key: rounded(values) for key, values in per_seed.items()}
@@ -132,7 +134,7 @@ def assess_policy(
     stored |= {f"rule_{key}": bool(getattr(limits, key)) for key in ("as_trained", "make_or_buy", "check_prices")}
     return replace(
         plain,
-        comparison=replace(plain.comparison, reference=rule),
+        comparison=replace(plain.comparison, reference=rule) if rule in plain.comparison.metrics else plain.comparison,
         verdict=as_trained,
         owner=owner,
         sentences=[*sentences, summary.describe_lead(unlimited)],
@@ -154,7 +156,7 @@ def assess_fine_tuning(run: RunSettings, settings: FineTuning, result: Result, t
     assert advice
     shipped = shipped_provider(run.market)
     own = next(seat for seat in served if seat.limit("reserve") == advice.reserve)  # the run's policy comes first
-    comparison = Comparison.as_served(served, own, shipped)
+    comparison = Comparison.as_served(served, own, shipped, run.env.limits)
     sentences = [*summary.describe_result(comparison), *notes, str(advice)]
     return Assessment(
         comparison,

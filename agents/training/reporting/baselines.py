@@ -32,7 +32,7 @@ class _Rules:
 
     def __init__(self, run: RunSettings) -> None:
         self._run, self._seed = run, run.eval_first_seed
-        self.served_episodes = (_SIDE_FACTOR if run.is_short else VERDICT_FACTOR) * run.eval_seeds
+        self.served_episodes = (1 if run.env.recorded else _SIDE_FACTOR if run.is_short else VERDICT_FACTOR) * run.eval_seeds
         is_for_nodes = getattr(run.agents, "node_limits", "never") != "never"
         self.verdict_episodes = _SIDE_FACTOR * run.eval_seeds if is_for_nodes else self.served_episodes
 
@@ -71,8 +71,8 @@ class Baselines:
 
     @property
     def chooses_limits(self) -> bool:
-        """For the rival. Few episodes would choose by chance, and a policy from drawn markets has no choice either."""
-        return not (self._run.is_short or self._run.drawn_markets)
+        """For the rival. Few episodes would choose by chance, recorded days are too slow, and drawn markets leave no choice."""
+        return not (self._run.is_short or self._run.env.recorded or self._run.drawn_markets)
 
     def _jobs(self) -> Iterator[Job]:
         run, rival = self._run, self._run.game.rival

@@ -1,15 +1,18 @@
 """What a run prints, writes and logs once its policy is evaluated."""
 
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, replace
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
+from wwwserve.agents.evaluation import marl_eval
+from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, write_tables
 from wwwserve.agents.evaluation.evaluate import write_json
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
-from wwwserve.agents.evaluation.report.summary import comparison_table
+from wwwserve.agents.evaluation.report.summary import comparison_table, describe_played
 from wwwserve.agents.evaluation.results import quote_note, show
 from wwwserve.agents.evaluation.served import COLUMNS, served_rows
 from wwwserve.agents.git_info import source
@@ -44,14 +47,14 @@ def report_scores(run: RunConfig, subject: LoadedPolicy, result: Result, tracker
 
 
 def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
-    tables = record_tables(run, [subject], run.table_episodes, run.eval_first_seed)
+    tables = record_tables(run, [subject], run.table_episodes, run.eval_first_seed, result.folder)
     write_tables(tables, result.folder)
     if not isinstance(run.tracking, Wandb):
         return
     for name, table in tables.items():
-        tracker.table(f"eval/{name}", list(table), list(islice(rows_of(table), MAX_LOGGED_ROWS)), result.agent_steps)
-        if row_count(table) > MAX_LOGGED_ROWS:
-            print(f"W&B: eval/{name} has the first {MAX_LOGGED_ROWS:,} of the {row_count(table):,} rows of {name}.csv")
+        tracker.table(f"eval/{name}", list(table), list(islice(table.rows(), MAX_LOGGED_ROWS)), result.agent_steps)
+        if table.row_count > MAX_LOGGED_ROWS:
+            print(f"W&B: eval/{name} has the first {MAX_LOGGED_ROWS:,} of the {table.row_count:,} rows of {name}.csv")
 
 
 def publish(
@@ -65,7 +68,7 @@ def publish(
     if assessment.served:
         entries["served"] = _records(assessment.served)
     if assessment.advice:
-        entries["advice"] = {key: value for key, value in asdict(assessment.advice).items() if value is not None}
+        entries["advice"] = assessment.advice.on_card
     add_scores(policy, scores, **entries)
     if run.output:
         policy = _copy_policy(policy, Path(run.output, run.title))
@@ -82,11 +85,31 @@ def _records(results: Results) -> list[dict[str, str | float]]:
 
 
 def store(assessment: Assessment, folder: Path) -> None:
-    """Add the findings to evaluation.json."""
+    """Add the findings to evaluation.json, and to the file for marl-eval."""
     tables = {"served": assessment.served, "validation": assessment.validation}
     entries = assessment.stored | {key: _records(results) for key, results in tables.items() if results}
     file = folder / "evaluation.json"
-    write_results(file, json.loads(file.read_bytes()) | entries | {"summary": list(assessment.sentences)})
+    evaluation = json.loads(file.read_bytes())
+    write_results(file, evaluation | entries | {"summary": list(assessment.sentences)})
+    write_results(folder / marl_eval.FILE, _for_marl_eval(assessment, evaluation, folder))
+
+
+def _for_marl_eval(assessment: Assessment, evaluation: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+    """Return the comparison with which the run ends, its learning curve, and all baselines."""
+    verdict, owner, policies = assessment.verdict, assessment.owner, evaluation["policies"]
+    metrics = {name: dict(one) for name, one in verdict.metrics.items()}
+    if owner and owner.reference:
+        for name, one in metrics.items():
+            one["owner_gain"] = owner.metrics[name][owner.metric] - owner.metrics[owner.reference][owner.metric]
+    subject = next(iter(policies))
+    steps = {name: one["agent_steps"] or 0 for name, one in policies.items()}
+    steps[verdict.subject] = steps[subject]
+    task = partial(marl_eval.task_name, evaluation["scenario"], evaluation["config"]["env"]["limits"])
+    printed = {name: [marl_eval.Training(steps.get(name, 0), one)] for name, one in metrics.items()}
+    everyone = {name: [marl_eval.Training(steps[name], one["per_seed"])] for name, one in policies.items()}
+    curves = {task(): {subject: [marl_eval.learning_curve(folder)]}}
+    content = marl_eval.marl_eval({task(is_served=bool(owner) or verdict.is_served): printed}, curves)
+    return content | {marl_eval.BASELINES: marl_eval.marl_eval({task(): everyone})[marl_eval.RESULTS]}
 
 
 def _copy_policy(policy: Path, target: Path) -> Path:
@@ -124,6 +147,7 @@ def report(run: RunConfig, result: Result, assessment: Assessment, behaviour: Be
         print(f"report: {path}, and all baselines in evaluation.json beside it")
     print(*assessment.notes, "", sep="\n")
     show(comparison_table(verdict, owner, has_gpu_cost=bool(run.market.elastic)))
+    print(describe_played(verdict))
     if result.evaluation.played[result.subject].learned_quote:
         print(quote_note([result.subject]))
     print("", *assessment.conclusion, "", sep="\n")
