@@ -97,8 +97,9 @@ def path_of(folder: Path, facts: Mapping[str, Any], stored: Mapping[Path, Entry]
             return path
     stem = file_name(facts["name"]) + (f".seed_{facts['seed']}" if "seed" in facts else "")
     paths = (folder / f"{stem}{f'.{number}' if number > 1 else ''}.json" for number in count(1))
-    path = next(path for path in paths if not (entry := read_entry(path)) or (path not in stored and not is_old(entry)))
-    if not read_entry(path):
+    old = read_entries(folder, old=True)
+    path = next(path for path in paths if path not in stored and path not in old)
+    if read_entry(path) is None:  # it may have been cut off
         path.unlink(missing_ok=True)
     return path
 
@@ -150,7 +151,16 @@ def _completed(entry: Mapping[str, Any], keys: Collection[str]) -> dict[str, Any
     parts |= {key: completed(parts[key]) for key in ("settings", "training") if key in parts}
     if "scenarios" in parts:
         parts["scenarios"] = {name: completed({"env": env})["env"] for name, env in parts["scenarios"].items()}
-    return dict(flatten(parts))
+    return dict(_settings_in(parts))
+
+
+def _settings_in(values: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Flatten settings, and also the groups of providers, so that an error names the one value that differs."""
+    for key, value in flatten(values, prefix):
+        if value and isinstance(value, list) and isinstance(value[0], dict):
+            yield from _settings_in({str(index): part for index, part in enumerate(value)}, f"{key}.")
+        else:
+            yield key, value
 
 
 def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
@@ -158,7 +168,7 @@ def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
     entry = read_entry(path)
     if entry and (other := "another release" if is_old(entry) else difference(entry, facts)):
         to_show = "; learners=[] shows the stored training runs as they are" if "training" in facts else ""
-        raise ConfigError(f"{path}: was made with {other}; restore that, delete the entry, or set output=FOLDER{to_show}")
+        raise ConfigError(f"{path}: was made with {other}; undo that change, delete the entry, or set output=FOLDER{to_show}")
 
 
 class Refusals:

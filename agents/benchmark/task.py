@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.evaluation.metrics import SEEDS
+from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import as_overrides, configure
 from wwwserve.games import QUOTES
 from wwwserve.market.action import LEVELS
@@ -55,7 +56,11 @@ class Task:
 
     @cached_property
     def simulation(self) -> Settings:
-        return configure(Settings, with_market(self.set), "evaluate")
+        simulation = configure(Settings, with_market(self.set), "evaluate")
+        if simulation.limits != "scenario":
+            rule = "limits must be scenario, since all policies of a task play one game"
+            raise ConfigError(f"benchmark.tasks: set: {rule}, got {simulation.limits}; set env.limits.* instead")
+        return simulation
 
     def of_entrant(self, name: str) -> Task:
         """Return the task in the market that a row of its table plays."""

@@ -215,6 +215,7 @@ def test_an_experiment_measures_entrants_in_their_own_markets_and_is_published(d
         ("metrics", {"entrants": {"x": {"policy": "paper", "set": ["market.duel_rates=1"]}}}, "entrants.x: command line: market"),
         ("metrics", {"entrants": {"x": {"policy": "paper", "overrides": {"random": [3]}}}}, "provider must be in [0, 2], got 3"),
         ("metrics", {"groups": {"far": [3]}}, "groups.far must list providers from 0 to 2"),
+        ("metrics", {"set": ["env=tiny", "limits=card"]}, "limits must be scenario"),
         ("learners", {}, "entrants needs the report metrics"),
     ],
 )
@@ -337,6 +338,11 @@ def test_seeds_of_different_settings_are_not_averaged(tmp_path):
         entries.write_results(tmp_path / "tiny" / f"ppo.seed_{seed}.json", entry)
     with pytest.raises(ConfigError, match="entries of ppo were made with different settings"):
         scores.read(tmp_path, {"tiny": Task(**TINY)}, old=True)
+
+
+def test_a_refusal_names_the_setting_of_a_provider_that_differs():
+    three, four = (stored.game_facts(Task("?", ["env=tiny", f"env.providers.0.count={count}"])) for count in (3, 4))
+    assert stored.difference(three, four) == "other settings: env.providers.0.count is 3, not 4"
 
 
 def test_another_content_of_a_trace_is_another_setting(tmp_path):
