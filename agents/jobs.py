@@ -1,6 +1,6 @@
-"""Runs jobs in parallel processes and caches their results under a digest of all inputs.
+"""Runs jobs in parallel processes and keeps the result of each in a file.
 
-A stopped command continues from the cached results; jobs with changed inputs run again. No process outlives its parent.
+A stopped command continues from those files. No process outlives its parent.
 """
 
 import hashlib
@@ -42,7 +42,7 @@ class Job:
     """A function that writes its result to `path` atomically."""
 
     label: str
-    path: Path  # its name holds a `digest`
+    path: Path  # the job is done once it exists
     work: Callable[[Path], None]  # is sent to another process
     weight: int = 1  # the heaviest begin first
 
