@@ -43,6 +43,8 @@ _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
 """Most that share a stream of a policy's random draws. Published results depend on them."""
 _BATCH_BYTES = 800e6
 """Most memory for the episodes that are simulated at once."""
+_LIBRARY_BYTES, _LIBRARY_ADDRESSES = 120e6, 400e6
+"""For the compiled rules and the libraries that are loaded later. LLVM aborts the process if it finds no room."""
 _PICTURED_VALUES = 2_000_000
 """Most latencies, and most samples of wealth, that an evaluation keeps of a policy. Only pictures show them."""
 _SEED_VALUES, _PROVIDER_VALUES = 120, 32
@@ -124,7 +126,7 @@ def batch_size(simulation: Simulation, policy: "LoadedPolicy", *, record: bool) 
     free, addresses = memory.free_bytes()
     size = min(_BATCH_BYTES, free / 2) / resident
     if math.isfinite(addresses):
-        size = min(size, addresses / 2 / (resident + tables.reserved_bytes(*market, record=record)))
+        size = min(size, (addresses - _LIBRARY_ADDRESSES) / 2 / (resident + tables.reserved_bytes(*market, record=record)))
     return max(1, int(size))
 
 
@@ -153,7 +155,8 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
         )
     market = env, simulation.market, simulation.profiles, bool(policies or env.buyers)
     network = tables.network_bytes(*market)
-    memory.require(f"one episode of env={env.name}", None, network, reserved_bytes=tables.reserved_bytes(*market))
+    reserved = tables.reserved_bytes(*market) + _LIBRARY_ADDRESSES
+    memory.require(f"one episode of env={env.name}", None, network + _LIBRARY_BYTES, reserved_bytes=reserved)
     pictured = sum(min(seeds * values, _PICTURED_VALUES) for values in (requests, WEALTH_SAMPLES * env.population))
     kept = _SEED_VALUES + _PROVIDER_VALUES * env.population
     # joining the batches copies the results of one policy, and the bootstrap holds up to seven arrays of its resamples

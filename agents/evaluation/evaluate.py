@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from wwwserve.agents.evaluation.deviation import configure_peers
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episode_tables import TableRecorder, write_tables
 from wwwserve.agents.evaluation.episodes import (
@@ -38,7 +39,7 @@ from wwwserve.agents.progress import progress_bar
 from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import values_of
+from wwwserve.conf.compose import resolve_setting, values_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
@@ -185,13 +186,21 @@ def main(arguments: Sequence[str]) -> int:
     """Run the command line; returns the exit status."""
     given = parser("wwwserve evaluate", ABOUT, EXAMPLES, "evaluate").parse_args(arguments)
     try:
-        settings = configure_for_policies(Settings, given.overrides, "evaluate")
+        settings = _configure(given.overrides)
         with memory.refusing("seeds", settings.seeds):
             _run(settings, values_of(given.overrides))
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
     return 0
+
+
+def _configure(overrides: Sequence[str]) -> Settings:
+    """Under the limits of cards, the other settings are those of `crossplay` too."""
+    names, limits = (resolve_setting(key, overrides, "evaluate") for key in ("policies", "limits"))
+    if limits == "card" and isinstance(names, list) and names and all(isinstance(name, str) for name in names):
+        return configure_peers(Settings, "evaluate", overrides, names[0], names)[0]
+    return configure_for_policies(Settings, overrides, "evaluate")
 
 
 def _load(name: str, settings: Settings) -> "LoadedPolicy":

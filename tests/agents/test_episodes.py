@@ -78,7 +78,7 @@ def test_a_batch_of_waves_fits_its_budget_the_memory_and_the_address_space(monke
     episodes.check_size(waves, "seeds", 512, 1)
 
 
-@pytest.mark.parametrize(("free", "what"), [((1e6, math.inf), "memory"), ((2e7, 2e7), "address space")])
+@pytest.mark.parametrize(("free", "what"), [((1e6, math.inf), "memory"), ((3e8, 3e8), "address space")])
 def test_an_episode_that_cannot_fit_is_refused_with_the_settings_to_change(monkeypatch, free, what):
     monkeypatch.setattr(memory, "free_bytes", lambda: free)
     with pytest.raises(ConfigError, match=f"one episode of env=waves needs .* GB of {what}.*env.horizon_s"):

@@ -8,10 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wwwserve.agents.evaluation import metrics, owners
+from wwwserve.agents.evaluation.deviation import configure_peers
+from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.evaluation.evaluate import main
-from wwwserve.agents.evaluation.scoring import Seat, score
-from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.limits import DEFAULT_NODE
 
 PROVIDERS = {"reward": np.array([[5.0, 1.0, 7.0], [3.0, 99.0, 7.0]]), "present": np.array([[1.0, 1.0, 0.0], [1.0, 0.0, 0.0]])}
 ALONE = np.array([[1.0, 3.0, 50.0], [4.0, 0.0, 50.0]])
@@ -56,9 +55,8 @@ def test_owners_add_up_under_the_limits_of_a_card_and_alone_is_local_only(tmp_pa
     assert earnings == pytest.approx(spending) and earnings > 0.0
     assert served["per_seed"]["requests"] == alone["per_seed"]["requests"]
 
-    seat = Seat("ppo_node", DEFAULT_NODE)
-    as_on_nodes = score(Simulation(env=scenario("tiny"), market=terms("open")), seat, 2, stored["first_seed"])
-    assert served["per_seed"]["welfare"] == pytest.approx(as_on_nodes.welfare)
+    _, peers = configure_peers(Settings, "evaluate", words, "ppo_node", ["ppo_node"])
+    assert served["owners"][0]["reward"] == peers.rewards(None, 2, stored["first_seed"]).mean()
     assert "target_attainment=0.99" in served["limits"] and alone["limits"] == "without limits"
     assert stored["limits"] in " ".join(capsys.readouterr().out.split())
 
