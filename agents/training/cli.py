@@ -151,7 +151,7 @@ def _without_repeats(overrides: Sequence[str]) -> list[str]:
     for override in overrides:
         words = options[key_of(override)]
         once = {text_of(word): word.partition("=")[2] for word in words}
-        is_kept = len(once) == len(words) and key_of(override) not in GROUPS
+        is_kept = words == [override] or (len(once) == len(words) and key_of(override) not in GROUPS)
         lines.append(override if is_kept else f"{override.partition('=')[0]}={','.join(once.values())}")
     return lines
 
@@ -231,7 +231,7 @@ def _start_in_sweep(overrides: Sequence[str], sweep: Path | None, folder: Path |
     if folder and StoredRun(folder).exists:
         return Continued(RunConfig, folder).by_command(overrides) if given_text("resume", overrides) == AUTO else None
     first = next(like_runs(sweep, overrides), None)
-    return first and Continued(RunConfig, first.folder).beside(overrides, stored_overrides(first))
+    return Continued(RunConfig, first.folder).beside(overrides, stored_overrides(first)) if first else None
 
 
 def _folder_in_sweep(overrides: Sequence[str], assigned: Path) -> Path:

@@ -32,7 +32,7 @@ from wwwserve.agents.training.stored.command import (
 from wwwserve.agents.training.stored.former_settings import plain, unrecorded_defaults
 from wwwserve.agents.training.stored.from_python import given_record
 from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
-from wwwserve.agents.training.stored.resume import Continued
+from wwwserve.agents.training.stored.resume import Continued, run_folder_of
 from wwwserve.agents.training.stored.run_state import locked, store_settings, write_variant
 from wwwserve.atomic_io import write_whole
 from wwwserve.conf import FOLDER, ConfigError, Layers, names, read_yaml
@@ -162,7 +162,10 @@ def _naming_study(folder: Path) -> Iterator[None]:
 
 def _composed(overrides: Sequence[str]) -> Search:
     has_space = any(override.startswith("space=") for override in overrides)  # Hydra would merge it into that of the file
-    return configure(Search, [*["~space"] * has_space, *overrides], "tune")
+    path = resume_path(overrides)
+    terms = StoredRun(run_folder_of(path)).settings.get("market") if path and "market" not in choices_in(overrides) else None
+    game = [f"market={game_of(terms).market}"] if terms else []  # that of the run which the trials continue
+    return configure(Search, [*["~space"] * has_space, *game, *overrides], "tune")
 
 
 def _reproducing(trial: Path, command: list[str]) -> list[str]:
@@ -213,18 +216,21 @@ def _search_with_command(overrides: Sequence[str]) -> Path | None:
     """Find the search that this command began, unless a file of the user has changed its settings since."""
     of_train = [override for override in overrides if not _is_of_search(override)]
     for folder in _searches(overrides):
-        trial = _first_trial(folder)
-        if trial and (is_same_command(StoredRun(folder), of_train) or _had_given(StoredRun(folder), of_train)):
+        stored, trial = StoredRun(folder), _first_trial(folder)
+        if trial and (is_same_command(stored, of_train) or _had_given(stored, of_train)):
             with suppress(ConfigError):  # a changed log begins another search
-                search = _continued(folder, of_train, overrides)
-                own = {key: value for key, value in plain(search).items() if _is_of_search(key) and key != "trials"}
-                keys = {key.partition(".")[0] for key in StoredRun(folder).given["keys"] if _is_of_search(key)} - {"trials"}
-                is_same = own.items() <= StoredRun(folder).settings.items() and keys <= {
-                    key.partition(".")[0] for key in values_in(overrides)
-                }
-                if is_same and not changed_settings(trial, plain(search), [*search.space, *_SEARCH_KEYS]):
+                settings = plain(_continued(folder, of_train, overrides))
+                skip = *settings["space"], *_SEARCH_KEYS
+                if _is_same_search(stored, settings, overrides) and not changed_settings(trial, settings, skip):
                     return folder
     return None
+
+
+def _is_same_search(stored: StoredRun, settings: Mapping[str, Any], overrides: Sequence[str]) -> bool:
+    """Compare what a stored command leaves out: the search's own settings, and the run that its trials continue."""
+    keys = _SEARCH_KEYS - {"trials"}
+    before, now = ({key.partition(".")[0] for key in given} for given in (stored.given.get("keys", ()), values_in(overrides)))
+    return before & keys <= now and all(stored.settings[key] == settings[key] for key in (*keys, "resume"))
 
 
 def _had_given(search: StoredRun, command: Sequence[str]) -> bool:

@@ -101,6 +101,15 @@ def test_a_new_run_of_a_sweep_takes_the_changed_defaults_of_its_kind_from_the_fi
     assert learned_with(runs) == [(0.965, 0.2), (0.965, 0.2), (0.94, 0.2)]
 
 
+def test_a_run_of_a_sweep_keeps_nothing_that_followed_from_the_values_of_the_first(runs):
+    for folder, tokens in ("a", 100), ("b", 900):
+        Path(folder).mkdir()
+        Path(folder, "log.csv").write_text(f"prompt_tokens,output_tokens\n{tokens},10\n")
+    cli.main(["-m", *LINE, "env.limits.as_trained=true,false", "env.workloads.reasoning.lengths=a/log.csv,b/log.csv"])
+    assert [run.env.limits.target_attainment for run in runs] == [0.99, 0.99, None, None]
+    assert [run.env.workloads["reasoning"].lengths.stored.prompt_quantiles[0] for run in runs] == [100, 900] * 2
+
+
 def test_a_search_continues_with_its_defaults(runs, change_defaults):
     pytest.importorskip("optuna")
     line = [*LINE, "space={agents.gamma:{low:0.9,high:0.99}}"]

@@ -71,7 +71,7 @@ def composed_values(kind: type[Any], overrides: Sequence[str], config: str = "co
 
     errors   ConfigError
     """
-    return _resolved(kind, *_values_and_hydra(overrides, config), config).values
+    return dict(_resolved(kind, *_values_and_hydra(overrides, config), config).values)
 
 
 def _values_and_hydra(overrides: Sequence[str], config: str) -> tuple[DictConfig, Any]:

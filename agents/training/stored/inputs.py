@@ -49,8 +49,10 @@ class Inputs:
         logs = {key: value for key, value in stored.items() if key.endswith((".lengths.log", ".lengths.format"))}
         write_results(folder / INPUTS_FILE, self._digests | logs | self._logs | self._readings)
         for key, name in self._names.items():
-            first = read_yaml(Path(name)) if Path(name).parent.name == SCENARIO_COPIES else {"name": name, "is_migrated": False}
-            _write_copy(_copy_of(key, folder), first["name"], self._scenarios[key], is_migrated=first["is_migrated"])
+            first = read_yaml(Path(name)) if Path(name).parent.name == SCENARIO_COPIES else {}
+            _write_copy(
+                _copy_of(key, folder), first.get("name", name), self._scenarios[key], is_migrated=bool(first.get("is_migrated"))
+            )
 
     def unchanged_files(self, folder: Path) -> list[str]:
         """Return the keys whose file has the recorded content, even if its path differs."""

@@ -25,12 +25,13 @@ from wwwserve.agents.training.stored.command import (
     stored_overrides,
     values_in,
 )
+from wwwserve.agents.training.stored.former_settings import plain
 from wwwserve.agents.training.stored.inputs import with_copies
 from wwwserve.agents.training.stored.readings import migrate_demand
 from wwwserve.agents.training.stored.relative_paths import relocated, repeated_overrides
 from wwwserve.agents.training.stored.run_state import SEE_CONFIG, RunState, checkpoint_files
 from wwwserve.conf import YAML, ConfigError, Layers, flatten, merge, names, validate
-from wwwserve.conf.compose import composed_values, key_of, search_path_in
+from wwwserve.conf.compose import composed_values, configure_anew, key_of, search_path_in
 from wwwserve.conf.stored_lengths import restore_lengths
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.conf.unused import warn_of_unused
@@ -95,14 +96,24 @@ class Continued[Run]:
         command = repeated_overrides(settings_in(overrides), self._record)
         keys = self._changed_keys(command, () if self.search else GROUPS)
         try:
-            before = self._composed([*search_path_in(command), *first])
-        except ConfigError:  # its files are gone
+            before, game = self._configured_in_game([*search_path_in(command), *first])
+        except ConfigError:  # its files are gone, so only the values of the command can differ
             run = self._checked(command, command, keys)
             if kind_of_training(partial(value_at, self._stored())) != kind_of_training(partial(setting, run)):
                 raise
             return run
-        now = self._composed(command)
-        return self._checked(command, command, keys | {"output", *differing_keys(before, now)}, now)
+        anew = configure_anew(self.kind, [*game, *command])
+        now = plain(anew)
+        run = self._checked(command, command, keys | {"output", *differing_keys(before, now)}, now)
+        return anew if run == anew else run
+
+    def _configured_in_game(self, command: Sequence[str]) -> tuple[dict[str, Any], list[str]]:
+        """Configure the stored run's command today. Also returns the override that it needs if the default game has changed."""
+        settings = plain(configure_anew(self.kind, command))
+        game = game_of(StoredRun(self.folder).settings["market"])
+        if game is game_of(settings["market"]):
+            return settings, []
+        return plain(configure_anew(self.kind, [f"market={game.market}", *command])), [f"market={game.market}"]
 
     @property
     def _record(self) -> StoredRun:
@@ -140,25 +151,22 @@ class Continued[Run]:
         stored = StoredRun(self.folder).settings.get(group) or {}
         return option in {choices.get(group) if group != "market" else None, stored.get("name") or game_of(stored).market}
 
-    def _composed(self, command: Sequence[str]) -> dict[str, Any]:
-        """Compose a command today. Where it chooses no other, it has the game of the stored run, and its learner."""
+    def _with_stored_choices(self, command: Sequence[str], keys: set[str]) -> list[str]:
+        """Let a command compose the stored run's game and learner unless it names others, and without files that are gone."""
         stored, chosen = StoredRun(self.folder).settings, choices_in(command)
+        gone = {group for group, option in chosen.items() if group not in keys and _is_gone(group, option, command)}
         files = {"market": game_of(stored["market"]).market}
-        if self._record.overrides is None and stored["agents"]["name"] in names("agents"):
+        if self._record.overrides is None or "preset" in gone:
             files["agents"] = stored["agents"]["name"]
-        kept = [f"{group}={name}" for group, name in files.items() if chosen.keys().isdisjoint({group, "preset"})]
-        return composed_values(self.kind, [*kept, *command])
+        kept = [f"{group}={name}" for group, name in files.items() if (chosen.keys() - gone).isdisjoint({group, "preset"})]
+        return [*kept, *(line for line in command if key_of(line) not in gone)]
 
     def _checked(self, command: Sequence[str], given: Sequence[str], keys: set[str], composed: Any = None) -> Run:
         """Lay the command over the stored settings, and then the `keys` of its composition."""
         stored = self._stored()
         layers = Layers(_with_derived_sizes(stored), str(StoredRun(self.folder).config_file))
         if keys and composed is None:
-            before = choices_in(stored_overrides(self._record))
-            gone = {
-                group for group, option in choices_in(command).items() if before.get(group) == option and _is_gone(group, option)
-            }
-            composed = self._composed([line for line in command if "" in keys or key_of(line) not in gone - keys])
+            composed = composed_values(self.kind, command if "" in keys else self._with_stored_choices(command, keys))
         for key, value in values_in(command).items():
             if key not in GROUPS and _is_spelled_out(key, value) and not any(f"{key}.".startswith(f"{other}.") for other in keys):
                 layers.override(key, value, merges=True)
@@ -187,8 +195,10 @@ def _is_spelled_out(key: str, value: object) -> bool:
     return isinstance(value, str | int | float | list | dict) and "${" not in str(value)
 
 
-def _is_gone(group: str, option: object) -> bool:
-    return not Path(str(option)).exists() if str(option).lower().endswith(YAML) else option not in names(group)
+def _is_gone(group: str, option: object, command: Sequence[str]) -> bool:
+    if str(option).lower().endswith(YAML):
+        return not Path(str(option)).exists()
+    return option not in names(group) and not search_path_in(command)
 
 
 def _with_derived_sizes(stored: dict[str, Any]) -> dict[str, Any]:
