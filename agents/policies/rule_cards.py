@@ -48,7 +48,7 @@ def rule_on(card: Mapping[str, Any], folder: Path) -> Policy:
                     raise PolicyError(
                         f"{place}.{key} must be a number in (0, {_MAX_SETTING:g}], got {value!r}; correct or remove it"
                     )
-            policy = make(**{**defaults, **settings})
+            policy = make(**{key: settings.get(key, default) for key, default in defaults.items()})
         case other:
             names = f"a constant such as constant:4-2-4, or one of {', '.join(TUNABLE)} with its settings"
             raise PolicyError(f"{place} must have the name of {names}, got {other!r}; correct it")
