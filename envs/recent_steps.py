@@ -1,6 +1,7 @@
 """What an environment has shown and received in its last steps. `export` compares a trainer's own data with it."""
 
 from functools import cache
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -46,7 +47,8 @@ class RecentSteps:
         self._no_levels = np.full((self._rows, heads), NO_LEVEL, np.int64).tobytes()
         self._latest: list[list[bytes]] = []  # observations, levels and masks of the steps that the ring may lack
 
-    def note_observations(self, observations: NDArray[np.float32], masks: NDArray[np.int8]) -> None:
+    def note_observations(self, observations: NDArray[Any], masks: NDArray[np.int8]) -> None:
+        """Both have the types of a batch: float32 and int8."""
         if len(self._latest) * self._rows >= _ROWS_STORED_TOGETHER:
             self._store()
             self._latest.clear()

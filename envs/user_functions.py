@@ -39,7 +39,7 @@ def _compile(function: UserFunction, argument: Any) -> Any:
 
     def callback(values: Any) -> float:
         try:
-            return float(inner(argument(*to_fixed_tuple(numba.carray(values, count), count))))
+            return float(inner(argument(*to_fixed_tuple(numba.carray(values, count), count))))  # type: ignore[call-arg]
         except Exception:  # noqa: BLE001 - an exception cannot leave a C callback
             return math.nan
 

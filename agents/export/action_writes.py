@@ -122,7 +122,8 @@ def _written(node: ast.AST, names: set[str]) -> list[ast.AST | None]:
     match node:
         case ast.Assign() if not (isinstance(node.value, ast.Call) and _is_action(node.value, names)):
             parts = (part for target in node.targets for part in ast.walk(target))
-            return [part.value for part in parts if isinstance(part, ast.Subscript) and isinstance(part.ctx, ast.Store)]
+            stores = (part for part in parts if isinstance(part, ast.Subscript) and isinstance(part.ctx, ast.Store))
+            return [store.value for store in stores if not _names_other_key(store.slice)]
         case ast.AugAssign():
             return [node.target]
         case ast.keyword(arg="out"):
@@ -132,6 +133,12 @@ def _written(node: ast.AST, names: set[str]) -> list[ast.AST | None]:
         case ast.Call(func=ast.Attribute() as method) if re.fullmatch("fill|put|[a-z].*_", method.attr):  # `clamp_` of torch
             return [method.value]
     return []
+
+
+def _names_other_key(index: ast.expr) -> bool:
+    """A TensorDict holds more than the action."""
+    keys = [part.value for part in getattr(index, "elts", [index]) if isinstance(part, ast.Constant)]
+    return any(isinstance(key, str) for key in keys) and "action" not in keys
 
 
 def _value_of(node: ast.AST, variables: dict[str, Any]) -> Any:

@@ -134,7 +134,7 @@ def _compare_model(model: BaseAlgorithm, selection: Selection, name: str, repeat
     if not environment.suspects:
         return
     history = _history_of(model)
-    if statistics is not None and statistics.norm_obs:
+    if statistics is not None and statistics.norm_obs and history.latest is not None:
         chain = list(layers(env))
         outer = [type(layer).__name__ for layer in chain[: chain.index(statistics)] if not is_transparent(layer)]
         original: Any = statistics.get_original_obs()

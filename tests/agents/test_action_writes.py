@@ -75,6 +75,10 @@ def casts_by_agent(self, actions):
         info["action"] = action
 
 
+def marks(self, data):
+    data["providers", "step"] = self.steps
+
+
 def wrapper_with(step):
     return type("Wrapper", (), {"step": step, "shield": Shield()})()
 
@@ -84,7 +88,7 @@ def test_a_write_is_found_with_its_place(step):
     assert action_writes(wrapper_with(step))[0].startswith(f"{__file__}:")
 
 
-@pytest.mark.parametrize("step", [counts, casts, casts_by_agent])
+@pytest.mark.parametrize("step", [counts, casts, casts_by_agent, marks])
 def test_reading_an_action_is_no_write(step):
     assert action_writes(wrapper_with(step)) == []
 
