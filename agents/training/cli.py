@@ -197,8 +197,10 @@ def _launch(overrides: list[str], stored: RunConfig | None = None, *, is_sweep: 
     choices = list(chain(*options_of(overrides).values())) if is_sweep else overrides
     argv = [sys.argv[0], *["--multirun"] * is_sweep, *map(force, overrides)]  # launchers and sweepers have no other public entry
 
+    is_stored = stored is not None
+
     def task(config: DictConfig) -> float:
-        return job(None if stored else config, direct)
+        return _stored_job(direct) if is_stored else job(config, direct)
 
     # Python 3.14 rejects a help text of Hydra 1.3 that is not a string. Hydra's help is never shown here.
     with (
@@ -221,6 +223,13 @@ def _in_place_of_conf(run: RunConfig, choices: Sequence[str]) -> AbstractContext
     if launcher.exists():
         ConfigStore.instance().store(launcher.stem, read_yaml(launcher), "hydra/launcher")
     return offering(options, lambda _, option: {"name": Path(option).stem})
+
+
+def _stored_job(direct: Sequence[str]) -> float:
+    """Hide the options of `_in_place_of_conf`, which a new run of a sweep would take for the files that it names."""
+    options = ConfigStore.instance().repo
+    with patch.dict(options, {group: files for group, files in options.items() if group not in GROUPS}, clear=True):
+        return job(None, direct)
 
 
 def _start_in_sweep(overrides: Sequence[str], sweep: Path | None, folder: Path | None = None) -> RunConfig | None:

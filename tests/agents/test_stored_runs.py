@@ -93,6 +93,7 @@ def test_a_program_finds_its_run_of_0_16_0(runs):
     assert [(run.agents.steps, run.agents.league) for run in runs] == [(3_000_000, None)] * 2
 
 
+@pytest.mark.filterwarnings("error:(?s).*ConfigStore schema")
 def test_a_new_run_of_a_sweep_takes_the_changed_defaults_of_its_kind_from_the_first(runs, change_defaults):
     line = ["-m", *AUTO, "hydra.sweep.dir=sweep"]
     cli.main([*line, "seed=0"])
