@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from live_bridge.node.deployment.user_code import code_sha256
+from wwwserve.agents.policies.loading import source_folder
 from wwwserve.agents.policies.policy import LoadedPolicy, OnnxPolicy
 from wwwserve.agents.policies.registry import CARD_FILE, user_code_of
 from wwwserve.reserve_model import ReserveModel
@@ -43,12 +44,14 @@ class Version:
 def policy_version(loaded: LoadedPolicy, setting: str) -> Version:
     code = code_sha256()[:CHECKSUM_DIGITS] if user_code_of(setting) else None
     policy = loaded.policy
+    folder = source_folder(loaded)
+    card = hashlib.sha256((folder / CARD_FILE).read_bytes()).hexdigest()[:CHECKSUM_DIGITS] if folder else None
     if not isinstance(policy, OnnxPolicy):
-        return Version(loaded.name, checksum=code, code_checksum=code)
+        return Version(loaded.name, checksum=code, card_checksum=card, code_checksum=code)
     return Version(
         loaded.name,
         checksum=policy.card["policy_sha256"][:CHECKSUM_DIGITS],
-        card_checksum=hashlib.sha256((policy.folder / CARD_FILE).read_bytes()).hexdigest()[:CHECKSUM_DIGITS],
+        card_checksum=card,
         code_checksum=code,
         run=_text(policy.card, "run"),
         reproduce=_text(policy.card, "reproduce"),

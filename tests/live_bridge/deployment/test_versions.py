@@ -9,15 +9,19 @@ from contextlib import redirect_stdout
 from dataclasses import asdict
 
 import pytest
+import yaml
 
 from live_bridge.node.deployment import user_code
 from live_bridge.node.deployment.loading import load_deployment
 from live_bridge.node.deployment.setup import node_settings
+from live_bridge.node.deployment.version import policy_version
 from live_bridge.scheduler.event_log import read
 from live_bridge.tools.doctor import examine
 from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, torn
 from tests.live_bridge.real_nodes import Engine, calm, running_nodes
+from wwwserve import load, terms
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of
+from wwwserve.agents.policies.rule_cards import rule_card
 from wwwserve.reserve_model import ReserveModel, linear_rule
 
 CLASS = """
@@ -164,3 +168,12 @@ def test_a_class_that_may_release_the_only_engine_gets_a_warning_until_the_owner
     assert "capacity.min_running=1" in warning
     for decision in {"capacity.min_running": 0}, {"capacity.min_running": 1}, {"engine.release": "never"}:
         assert deployment(**settings | decision).warnings == []
+
+
+def test_the_version_of_a_saved_rule_follows_its_card(tmp_path):
+    versions = []
+    for markup in 3.0, 4.0:
+        card = rule_card("tuned_pricing_rule", {"markup": markup}, terms("open")) | {"name": "rule"}
+        (tmp_path / "card.yaml").write_text(yaml.safe_dump(card))
+        versions.append(policy_version(load(str(tmp_path)), str(tmp_path)))
+    assert "the card of" in versions[1].difference_from(asdict(versions[0]))
