@@ -20,7 +20,7 @@ def without_sums(columns: list[int], names: list[str], counts: np.ndarray, key: 
     counts   (bins, names), with NaN for missing values
     errors   ValueError if the values cannot tell
     """
-    kept = _without_named_total(columns, names, counts)
+    kept = without_named_total(columns, names, counts)
     sizes = np.nansum(counts, axis=0)
     for column in sorted(kept, key=sizes.__getitem__):  # subtotals go before their total
         at = kept.index(column)
@@ -40,7 +40,7 @@ def without_sums(columns: list[int], names: list[str], counts: np.ndarray, key: 
     return kept
 
 
-def _without_named_total(columns: list[int], names: list[str], counts: np.ndarray) -> list[int]:
+def without_named_total(columns: list[int], names: list[str], counts: np.ndarray) -> list[int]:
     """A name such as Total needs less evidence: it may stand beside one series, and differ in some bins."""
     half = np.nansum(counts[:, columns], axis=1) / 2.0
     totals = [column for column in columns if any(map(TOTAL.fullmatch, words(names[column]).split()))]

@@ -15,7 +15,7 @@ from wwwserve.envs.demand import count_kinds, traces
 from wwwserve.envs.demand.count_bins import HOUR_S, assign_bins
 from wwwserve.envs.demand.count_kinds import UNITS_S
 from wwwserve.envs.demand.count_layout import MAX_CELLS, MISSING, SMALLER, Sheet, read_sheet
-from wwwserve.envs.demand.count_sums import without_sums
+from wwwserve.envs.demand.count_sums import without_named_total, without_sums
 
 KEY = "env.recorded"
 _FORMATTED = re.compile(r"(?P<number>.*?)\s*(?P<prefix>[kKM]|Mil)?\s*((req|ops|c)/(?P<per>s|m|min))?", re.DOTALL)
@@ -36,18 +36,19 @@ class CountTable(NamedTuple):
     unit_error: str = ""  # set if only the shape of the demand is certain, and not its size
 
 
-def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY) -> CountTable:
+def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY, *, plays_sums: bool = False) -> CountTable:
     """Read a file with a time column, and a column or a label for each source of demand. Messages call `stated` by `key`.
 
-    errors   ValueError naming file, line, column, rule and value
+    plays_sums   leave out only a sum with a name such as Total, as releases up to 0.18.0 did
+    errors       ValueError naming file, line, column, rule and value
     """
     with traces.naming_errors(path):
         if stated and stated.values == "0.11.0":
-            return _read(path, replace(stated, values=None), key, count_kinds.kind_in_0_11)
-        return _read(path, stated or CountFormat(), key, count_kinds.kind_of)
+            return _read(path, replace(stated, values=None), key, count_kinds.kind_in_0_11, plays_sums=plays_sums)
+        return _read(path, stated or CountFormat(), key, count_kinds.kind_of, plays_sums=plays_sums)
 
 
-def _read(path: Path, stated: CountFormat, key: str, kind_of: Callable[..., count_kinds.Kind]) -> CountTable:
+def _read(path: Path, stated: CountFormat, key: str, kind_of: Callable[..., count_kinds.Kind], *, plays_sums: bool) -> CountTable:
     notes: list[str] = []
     sheet = read_sheet(path, stated, key, notes)
     series = defaultdict(list)
@@ -73,7 +74,8 @@ def _read(path: Path, stated: CountFormat, key: str, kind_of: Callable[..., coun
         block[bins[rows]] = values[rows]
     assumed = defaultdict(list)  # the series of each assumption and its setting
     if stated.columns is None:
-        chosen = without_sums(_without_gauges(chosen, metrics, counts), names, counts, key)
+        chosen = _without_gauges(chosen, metrics, counts)
+        chosen = without_named_total(chosen, names, counts) if plays_sums else without_sums(chosen, names, counts, key)
         chosen = _without_subsets(chosen, sheet.names * len(series))
         assumed["left out {} as totals or other quantities", "columns"] = np.delete(names, chosen).tolist()
         assumed["read {} as requests", "columns"] = [names[column] for column in chosen if column not in named]

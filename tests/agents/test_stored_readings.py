@@ -21,7 +21,7 @@ from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.stored_run import StoredRun
 from wwwserve.envs.config_files import scenario
-from wwwserve.envs.demand import recorded, trace_lengths, traces
+from wwwserve.envs.demand import count_sums, count_table, recorded, trace_lengths, traces
 from wwwserve.errors import warn_once
 from wwwserve.packages import version
 
@@ -248,6 +248,51 @@ def test_a_run_of_0_11_0_keeps_its_steady_counter(runs):
     store_as("0.11.0", Path("job"))
     train(configure(RunConfig, [*line, "eval_seeds=3"]), Path("job"))
     assert [recorded.own_table("log.csv", one.env.recorded.format).counts.max() for one in runs] == [30 * 1439, 30]
+
+
+SUMMED = "t_s,a,b,Toplam\n" + "".join(f"{60 * at},{9 + at % 7},{9 + at % 5},{18 + at % 7 + at % 5}\n" for at in range(1440))
+COUNTS_LINE = "env=tiny env.recorded.source=log.csv tracking=none agents=paper resume=auto".split()
+
+
+@contextmanager
+def playing_sums():
+    Path("log.csv").write_text(SUMMED)
+    with patch.object(count_table, "without_sums", lambda *args: count_sums.without_named_total(*args[:3])):
+        yield
+    recorded._read_once.cache_clear()
+
+
+def played_columns(env):
+    return recorded.own_table("log.csv", env.recorded.format).columns
+
+
+@pytest.mark.parametrize("release", ["0.12.0", "today"])
+def test_a_run_keeps_the_sum_that_it_has_played(runs, release):
+    line = [*COUNTS_LINE, "hydra.run.dir=job"]
+    with playing_sums():
+        cli.main(line)
+    store_as(release, Path("job"))
+    for seeds in 3, 4:
+        runs.append(configure(RunConfig, ["resume=job"]))
+        cli.main([*line, f"eval_seeds={seeds}"])
+    assert [played_columns(run.env) for run in runs[1:]] == [("a", "b", "Toplam")] * 4
+
+
+def test_a_run_that_has_left_out_a_sum_goes_on_without_it():
+    Path("log.csv").write_text(SUMMED)
+    cli.main([*COUNTS_LINE, "hydra.run.dir=job"])
+    assert played_columns(configure(RunConfig, ["resume=job"]).env) == ("a", "b")
+
+
+def test_a_run_from_python_keeps_the_sums_in_its_own_files(runs):
+    with playing_sums():
+        Path("own.yaml").write_text(yaml.safe_dump(asdict(configure(RunConfig, COUNTS_LINE).env)))
+        run = configure(RunConfig, "env=own.yaml mixture=[own.yaml] tracking=none resume=auto".split())
+        train(run, Path("job"))
+    shutil.rmtree("job/.scenarios")  # 0.18.0 has no copies
+    for _ in range(2):
+        train(run, Path("job"))
+        assert played_columns(runs[-1].env) == played_columns(scenario(runs[-1].mixture[0])) == ("a", "b", "Toplam")
 
 
 def test_a_later_reader_cannot_change_the_demand_of_a_run_silently(monkeypatch):

@@ -32,7 +32,9 @@ class DemandFile(NamedTuple):
         return _entry(self.format, self.reader_key)
 
     def set_reader(self, reader: str | None) -> None:
-        change = {self.reader_key: reader}
+        self.change_format({self.reader_key: reader})
+
+    def change_format(self, change: dict[str, Any]) -> None:
         self.section.update({self.format_key: self.format | change} if self.format_key else change)
 
 

@@ -44,10 +44,10 @@ class Inputs:
             self._readings |= scenario_digests(key, name)
 
     def write(self, folder: Path, earlier: Path | None = None) -> None:
-        """Record the digests. Those of logs that were not read again are taken from the `earlier` folder."""
+        """Record the digests. Those of logs and readings that this start has not repeated are taken from the `earlier` folder."""
         stored = StoredRun(earlier).digests if earlier else {}
-        logs = {key: value for key, value in stored.items() if key.endswith((".lengths.log", ".lengths.format"))}
-        write_results(folder / INPUTS_FILE, self._digests | logs | self._logs | self._readings)
+        kept = {key: value for key, value in stored.items() if READ in key or key.endswith((".lengths.log", ".lengths.format"))}
+        write_results(folder / INPUTS_FILE, self._digests | kept | self._logs | self._readings)
         for key, name in self._names.items():
             first = read_yaml(Path(name)) if Path(name).parent.name == SCENARIO_COPIES else {}
             _write_copy(

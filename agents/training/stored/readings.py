@@ -2,6 +2,7 @@
 
 import hashlib
 import math
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, fields
 from pathlib import Path
@@ -21,6 +22,7 @@ from wwwserve.conf.stored_run import READ, StoredRun
 from wwwserve.envs import waivers
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import recorded, traces
+from wwwserve.envs.demand.count_table import read_counts
 from wwwserve.envs.scenario import Scenario
 from wwwserve.errors import warn_once
 
@@ -29,10 +31,15 @@ def reading_digests(settings: dict[str, Any]) -> dict[str, str]:
     """Identify the demand in the user's files. Under equal keys, only another reader gives other values."""
     digests = {}
     for key, file in _own_files(settings).items():
-        form, episode = _format(file), _episode(settings, key)
+        episode = _episode(settings, key)
+        reading_key = _reading_key(key, file, episode)
         with suppress(ValueError):  # whatever plays the file reports this
-            digests[f"{key}{READ}{digest([_content(file), stated(asdict(form)), episode], ())}"] = _read(key, file, episode)
+            digests[reading_key] = _read(key, file, episode)
     return digests
+
+
+def _reading_key(key: str, file: DemandFile, episode: object) -> str:
+    return f"{key}{READ}{digest([_content(file), stated(asdict(_format(file))), episode], ())}"
 
 
 def scenario_digests(key: str, name: str) -> dict[str, str]:
@@ -43,16 +50,16 @@ def scenario_digests(key: str, name: str) -> dict[str, str]:
 def former_scenario(name: str, run: StoredRun) -> dict[str, Any] | None:
     """Return the values with which a further scenario gives the demand that a former release has read; None if it does as it is."""
     stored = run.settings
-    if "max_idle_s" in stored["env"]:  # since 0.18.0
-        return None
     settings = {"env": load("env", name)[0], "market": completed(stored)["market"]}
     before = plain(settings)
-    unchecked = {key: value for key, value in settings["env"].items() if key != "max_idle_s" or value}
-    settings = waivers.with_waivers(settings, waivers.missing_waivers(settings | {"env": unchecked}))
+    if "max_idle_s" not in stored["env"]:  # up to 0.17.0
+        unchecked = {key: value for key, value in settings["env"].items() if key != "max_idle_s" or value}
+        settings = waivers.with_waivers(settings, waivers.missing_waivers(settings | {"env": unchecked}))
     for key, file in _own_files(settings).items():
         reader = None if file.reader else run.former_reader
         if reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
             file.set_reader(reader)
+        _keep_sums(key, file, run)
     return None if plain(settings) == before else plain(validate(Scenario, settings["env"], name))
 
 
@@ -69,11 +76,31 @@ def migrate_demand(settings: dict[str, Any], run: StoredRun) -> None:
         elif key.endswith(".demand") and not file.reader and "max_idle_s" not in run.settings["env"] and _may_be_counter(key, file):
             file.set_reader("counts")
             warn_once(f"{file.path}: continuing with values=counts, as the run in {run.folder} has read it")
+        if _is_stored_file(key, file, run):
+            _keep_sums(key, file, run)
     stored = relocated(run.settings, run)
     offered = waivers.stated_waivers(stored) | waivers.missing_waivers(stored)
     if offered and (needed := waivers.needed_waivers(settings, offered)):
         settings.update(waivers.with_waivers(settings, needed))
         warn_once(f"continuing with {' '.join(as_overrides(needed))}, as the stored run has played its demand")
+
+
+def _keep_sums(key: str, file: DemandFile, run: StoredRun) -> None:
+    """List the columns that a run has played, if a sum is among them. Up to 0.18.0, only its name could reveal a sum."""
+    if file.reader_key != "values" or file.format.get("columns"):
+        return
+    with suppress(ValueError):  # the settings are not checked yet
+        reading_key, today = _reading_key(key, file, None), None
+        stored = {reading for name, reading in run.digests.items() if name.endswith(reading_key)}
+        with suppress(ValueError):  # its values may not tell whether a column is a sum
+            today = _read(key, file, None)
+        if today in stored or not (stored or run.former_reader):
+            return
+        table = read_counts(Path(file.path).expanduser(), _format(file), plays_sums=True)
+        former = _digest_of([table.step_s, table.counts])
+        if former != today and (former in stored or not stored):
+            file.change_format({"columns": list(table.columns)})
+            warn_once(f"{file.path}: continuing with columns=[{','.join(table.columns)}], as the run in {run.folder} has read it")
 
 
 def _may_be_counter(key: str, file: DemandFile) -> bool:
@@ -92,12 +119,16 @@ def _has_reader(file: DemandFile, release: str) -> bool:
 
 def _former_reader(key: str, file: DemandFile, run: StoredRun) -> str | None:
     """Name the earlier release by whose rules a run has read this file."""
-    former = demand_files(run.settings).get(key)
-    if not former or (Path(former.path).name != Path(file.path).name and run.digests.get(key) != _content(file)):
+    if not _is_stored_file(key, file, run):
         return None
-    if former.reader:
-        return former.reader if former.reader in FORMER_READERS else None
+    if reader := demand_files(run.settings)[key].reader:
+        return reader if reader in FORMER_READERS else None
     return run.former_reader
+
+
+def _is_stored_file(key: str, file: DemandFile, run: StoredRun) -> bool:
+    former = demand_files(run.settings).get(key)
+    return former is not None and (Path(former.path).name == Path(file.path).name or run.digests.get(key) == _content(file))
 
 
 def _reads_otherwise(settings: Any, key: str, file: DemandFile, reader: str) -> bool:
@@ -134,8 +165,10 @@ def _episode(settings: Any, key: str) -> tuple[int, float, float | None] | None:
 
 def _read(key: str, file: DemandFile, episode: tuple[int, float, float | None] | None) -> str:
     if episode:
-        arrays = traces.played_rows(file.path, *episode, _format(file))
-    else:
-        table = recorded.own_table(file.path, _format(file), f"{key}_format" if file.format_key else "env.recorded")
-        arrays = [np.array(table.step_s), table.counts] if table else []
+        return _digest_of(traces.played_rows(file.path, *episode, _format(file)))
+    table = recorded.own_table(file.path, _format(file), f"{key}_format" if file.format_key else "env.recorded")
+    return _digest_of([table.step_s, table.counts] if table else [])
+
+
+def _digest_of(arrays: Iterable[Any]) -> str:
     return digest([hashlib.sha256(np.asarray(array, float).round(6).tobytes()).hexdigest() for array in arrays], ())
