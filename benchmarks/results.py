@@ -7,7 +7,7 @@ import argparse
 import re
 from collections.abc import Callable, Collection
 
-from benchmarks import clients, figures, routing, sizes, summaries
+from benchmarks import clients, figures, pooling, routing, sizes, summaries
 from benchmarks.algorithms import report as algorithms
 from benchmarks.baselines import report as baselines
 from benchmarks.collusion import report as collusion
@@ -151,6 +151,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "quote_nodes": quote_nodes.table,
     "as_trained": served.as_trained_tables,
     "owner_gain": served.owner_table,
+    "pooling": pooling.table,
     "scale": scale.table,
     "routing": routing.table,
     "kubernetes": kubernetes.table,
