@@ -42,8 +42,9 @@ def trained_overrides(policies: Iterable[str], given: Mapping[str, str], may_dif
     folders = {name: folder for name in policies if (folder := folder_of(name))}
     cards = {name: read_card(folder) for name, folder in folders.items()}
     overrides = {} if "market" in given else _market_overrides(cards, given)
-    if "env" not in given and (policy := _policy_with_scenario(cards, folders, given, may_differ)):
-        warn_once(f"env: using the scenario of {policy}'s training, {cards[policy]['config']['env']['name']}")
+    if "env" not in given and (agreeing := _policies_with_scenario(cards, folders, given, may_differ)):
+        policy = agreeing[0]  # the notes do not depend on the order, which differs for each column of crossplay
+        warn_once(f"env: using the scenario of {min(agreeing)}'s training, {cards[policy]['config']['env']['name']}")
         overrides["env"] = str(folders[policy] / CARD_FILE)
         if waivers := missing_waivers(cards[policy]["config"]):
             words = " ".join(f"{key}={str(value).lower()}" for key, value in waivers.items())
@@ -103,14 +104,14 @@ def _market_overrides(cards: _Cards, given: Mapping[str, str]) -> dict[str, Any]
         terms[name]["standby"] = terms[stated[0]]["standby"]
     if disagreement := _disagreement("market", terms, given):
         raise ConfigError(f"policies: {disagreement}; set market=NAME to play both under the same terms")
-    policy, trained = next(iter(terms.items()))
-    return overrides_for_terms(trained, given, f"the terms of {policy}'s training")
+    policy = min(terms)
+    return overrides_for_terms(terms[policy], given, f"the terms of {policy}'s training")
 
 
-def _policy_with_scenario(
+def _policies_with_scenario(
     cards: _Cards, folders: Mapping[str, Path], given: Mapping[str, str], may_differ: Collection[str]
-) -> str | None:
-    """Choose the policy whose scenario is played; None = the default one. A policy trained in many scenarios yields to others."""
+) -> list[str]:
+    """List the policies whose scenario is played; none = the default one. A policy trained in many scenarios yields to others."""
     configs = {name: card["config"] for name, card in cards.items() if "providers" in (card.get("config", {}).get("env") or {})}
     if "market" in given:
         game = _game_of(config_files.terms(given["market"]))
@@ -119,9 +120,9 @@ def _policy_with_scenario(
     scenarios = {name: asdict(_read_scenario(folders[name])) for name in specialists or configs}
     if disagreement := _disagreement("env", scenarios, [*given, *may_differ]):
         if "market" in given or not specialists:
-            return None
+            return []
         raise ConfigError(f"policies: {disagreement}; set env=NAME to play both in the same scenario")
-    return next(iter(scenarios), None)
+    return list(scenarios)
 
 
 def _game_of(terms: MarketConfig) -> Game:

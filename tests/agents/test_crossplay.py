@@ -13,6 +13,7 @@ from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.policies.policy import mix_policies
 from wwwserve.agents.policies.rule_cards import rule_card
 from wwwserve.atomic_io import write_results
+from wwwserve.errors import warn_once
 
 BOLD = "constant:4-4-4"
 
@@ -57,7 +58,10 @@ def test_the_reward_is_that_of_step_without_the_latency_term_and_says_so(
     assert set(tables["played_under"].values()) == {"without limits"}
 
 
-def test_each_column_has_the_limits_of_its_card_even_if_the_scenarios_differ_in_theirs(tmp_path: Path) -> None:
+def test_each_column_has_the_limits_of_its_card_even_if_the_scenarios_differ_in_theirs(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    warn_once.cache_clear()
     for name, target in ("strict", 0.999), ("lax", 0.9):
         env = asdict(scenario("tiny")) | {"limits": {"target_attainment": target}}
         card = rule_card("constant:4-1-4-2", {}, terms("open")) | {"config": {"env": env, "market": asdict(terms("open"))}}
@@ -66,3 +70,4 @@ def test_each_column_has_the_limits_of_its_card_even_if_the_scenarios_differ_in_
     assert [peers.limits for peers in columns.values()] == [
         f"under the limits target_attainment={one}" for one in (0.999, 0.9, 0.999)
     ]
+    assert [note.partition(":")[0] for note in caplog.messages] == ["market", "env"]
