@@ -7,7 +7,7 @@ import io
 import itertools
 import math
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from dataclasses import asdict, replace
 from functools import partial
@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve.agents.evaluation.deviation import configure_peers
+from wwwserve.agents.evaluation.deviation import Peers, configure_peers
 from wwwserve.agents.evaluation.drift_check import DriftCheck
 from wwwserve.agents.evaluation.episode_tables import TableRecorder, write_tables
 from wwwserve.agents.evaluation.episodes import (
@@ -33,13 +33,12 @@ from wwwserve.agents.evaluation.output_files import ANIMATION_FORMATS
 from wwwserve.agents.evaluation.owners import ALONE, owners_summary, owners_table
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, merge, show, to_json
 from wwwserve.agents.evaluation.scoring import Seat, score
-from wwwserve.agents.evaluation.trained_game import Limits, trained_limits
 from wwwserve.agents.policies.policy_warnings import each_warning_once
 from wwwserve.agents.progress import progress_bar
 from wwwserve.atomic_io import write_results, write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import resolve_setting, values_of
+from wwwserve.conf.compose import resolve_setting
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
@@ -108,12 +107,12 @@ def evaluate_in(
     first_seed: int,
     on_batch: OnBatch | None = None,
     *,
-    limits: Mapping[str, Limits] | None = None,
+    games: Sequence[Peers] = (),
     alone: bool = False,
 ) -> Evaluation:
     """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`.
 
-    limits   of each policy's seat, by name
+    games    for each policy, the market and the limits of its card, in place of `simulation`
     alone    also play the episodes with every owner alone
     """
     policies = _checked(policies, seeds, first_seed)
@@ -121,16 +120,18 @@ def evaluate_in(
     from wwwserve.envs.batch import announce_compilation
 
     announce_compilation()
-    seats = [_seat(policy, (limits or {}).get(policy.name)) for policy in policies]
+    seats = [_seated(simulation, policy, game) for policy, game in itertools.zip_longest(policies, games)]
     plays = len(seats) + 1 if alone else len(seats)
     with progress_bar("evaluate", plays * len(seed_chunks(simulation, seeds)) * simulation.env.steps) as advance:
-        play = partial(score, simulation, episodes=seeds, seed=first_seed, on_step=advance)
-        evaluation = merge([play(seat, record=True, on_batch=on_batch).evaluation for seat in seats])
-        return replace(evaluation, alone=play(ALONE).rewards) if alone else evaluation
+        play = partial(score, episodes=seeds, seed=first_seed, on_step=advance)
+        evaluation = merge([play(*seat, record=True, on_batch=on_batch).evaluation for seat in seats])
+        return replace(evaluation, alone=play(simulation, ALONE).rewards) if alone else evaluation
 
 
-def _seat(policy: "LoadedPolicy", limits: Limits) -> "Seat | LoadedPolicy":
-    return policy if limits is None else Seat(policy, limits)
+def _seated(simulation: Simulation, policy: "LoadedPolicy", game: Peers | None) -> "tuple[Simulation, Seat | LoadedPolicy]":
+    if game is None:
+        return simulation, policy
+    return game.simulation, policy if game.seat.limits is None else Seat(policy, game.seat.limits)
 
 
 def write(evaluation: Evaluation, folder: Path, task: str | None = None, **more: Any) -> list[Path]:
@@ -188,7 +189,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         settings = _configure(given.overrides)
         with memory.refusing("seeds", settings.seeds):
-            _run(settings, values_of(given.overrides))
+            _run(settings, given.overrides)
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
@@ -212,8 +213,8 @@ def _load(name: str, settings: Settings) -> "LoadedPolicy":
     return policy
 
 
-def _run(settings: Settings, given: Collection[str]) -> None:
-    """Load and evaluate the policies, print the tables, and write the results and the GIF. The user has set the keys `given`."""
+def _run(settings: Settings, overrides: Sequence[str]) -> None:
+    """Load and evaluate the policies, print the tables, and write the results and the GIF."""
     from wwwserve.agents.git_info import source
 
     policies = [_load(name, settings) for name in settings.policy_names]
@@ -225,7 +226,8 @@ def _run(settings: Settings, given: Collection[str]) -> None:
             "alone: must be false behind a front door, whose engines all have one owner, got true; "
             "choose a scenario and policies of a market, such as env=waves policies=[ppo_node]"
         )
-    limits = {policy.name: trained_limits(policy, settings, given) for policy in policies if settings.limits == "card"}
+    names = settings.policy_names if settings.limits == "card" and not settings.env.front_door else []
+    games = [configure_peers(Settings, "evaluate", overrides, name, [name, *names])[1] for name in names]
     recorder = TableRecorder(settings.table_episodes, Path(settings.output or "runs"))
     by_name = {policy.name: policy for policy in _checked(policies, settings.seeds, settings.first_seed)}
     drift = DriftCheck()
@@ -233,7 +235,7 @@ def _run(settings: Settings, given: Collection[str]) -> None:
     def begin(batch: "BatchedMarket", name: str, first_episode: int) -> OnActions:
         return drift.watch(batch, by_name[name], recorder.begin(batch, name, first_episode))
 
-    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, begin, limits=limits, alone=settings.alone)
+    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, begin, games=games, alone=settings.alone)
     show(ResultsTable(evaluation))
     for name, played in evaluation.played.items():
         if "handed_over_share" in played.metrics:
@@ -246,15 +248,15 @@ def _run(settings: Settings, given: Collection[str]) -> None:
             print(owners_summary(name, played.providers, evaluation.alone))
     drift.warn()
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
-    is_served = any(seat is not None for seat in limits.values())
+    is_served = any(game.seat.limits is not None for game in games)
     task = task_name(evaluation.scenario, vars(settings.env.limits), is_served=is_served)
     for path in write(evaluation, folder, task, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")
     if settings.table_episodes:
         write_tables(recorder.tables, folder)
     if settings.gif:
-        seat = _seat(_load(settings.policy_names[0], settings), limits.get(policies[0].name))
-        record_gif(settings, seat, settings.first_seed, Path(settings.gif))
+        seat = _seated(settings, _load(settings.policy_names[0], settings), games[0] if games else None)
+        record_gif(*seat, settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")
 
 

@@ -1,16 +1,21 @@
 """Results by owner add up, and compare each owner with staying alone."""
 
 import json
+from dataclasses import asdict
 
 import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from wwwserve import scenario, terms
 from wwwserve.agents.evaluation import metrics, owners
 from wwwserve.agents.evaluation.deviation import configure_peers
 from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.evaluation.evaluate import main
+from wwwserve.agents.policies.registry import THIS_POLICY
+from wwwserve.agents.policies.rule_cards import rule_card
+from wwwserve.atomic_io import write_results
 
 PROVIDERS = {"reward": np.array([[5.0, 1.0, 7.0], [3.0, 99.0, 7.0]]), "present": np.array([[1.0, 1.0, 0.0], [1.0, 0.0, 0.0]])}
 ALONE = np.array([[1.0, 3.0, 50.0], [4.0, 0.0, 50.0]])
@@ -59,6 +64,19 @@ def test_owners_add_up_under_the_limits_of_a_card_and_alone_is_local_only(tmp_pa
     assert served["owners"][0]["reward"] == peers.rewards(None, 2, stored["first_seed"]).mean()
     assert "target_attainment=0.99" in served["limits"] and alone["limits"] == "without limits"
     assert stored["limits"] in " ".join(capsys.readouterr().out.split())
+
+
+def test_each_policy_has_the_limits_of_its_own_card_even_if_their_names_are_equal(tmp_path):
+    targets, folders = (0.999, 0.9, 0.95), [tmp_path / run / "best" for run in "abc"]
+    for folder, target in zip(folders, targets, strict=True):
+        env = asdict(scenario("tiny")) | {"limits": {"target_attainment": target}}
+        card = rule_card("constant:4-1-4-2", {}, terms("open")) | {"config": {"env": env, "market": asdict(terms("open"))}}
+        advice = {"advice": {"policy": THIS_POLICY, "reserve": "learned", "as_trained": False, "reason": "none"}}
+        write_results(folder / "card.yaml", card | advice if target == 0.95 else card)
+    assert main([f"policies={[str(folder) for folder in folders]}", "seeds=2", "limits=card", f"output={tmp_path}"]) == 0
+    limits = [one["limits"].split() for one in json.loads((tmp_path / "evaluation.json").read_text())["policies"].values()]
+    assert all(f"target_attainment={target}" in words for target, words in zip(targets, limits, strict=True))
+    assert ["reserve=learned" in words for words in limits] == [False, False, True]
 
 
 def test_the_engines_of_one_owner_are_not_compared_with_staying_alone(tmp_path, capsys):
