@@ -22,6 +22,7 @@ from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.stored.changes import changed_settings, value_at
 from wwwserve.agents.training.stored.command import (
+    GROUPS,
     choices_in,
     command_records,
     extended,
@@ -32,7 +33,7 @@ from wwwserve.agents.training.stored.command import (
 from wwwserve.agents.training.stored.former_settings import plain, unrecorded_defaults
 from wwwserve.agents.training.stored.from_python import given_record
 from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
-from wwwserve.agents.training.stored.resume import Continued, run_folder_of
+from wwwserve.agents.training.stored.resume import Continued, is_gone, run_folder_of
 from wwwserve.agents.training.stored.run_state import locked, store_settings, write_variant
 from wwwserve.atomic_io import write_whole
 from wwwserve.conf import FOLDER, ConfigError, Layers, names, read_yaml
@@ -171,14 +172,18 @@ def _composed(overrides: Sequence[str]) -> Search:
 def _reproducing(trial: Path, command: list[str]) -> list[str]:
     """Add the settings of a stored trial that its command no longer gives, so that a new run has them."""
     stored = StoredRun(trial).settings
-    if stored and StoredRun(trial.parent).overrides is None:  # up to 0.18.0
-        files = {group: stored[group]["name"] for group in ("env", "agents") if stored[group]["name"] in names(group)}
-        files |= {"market": game_of(stored["market"]).market}
+    gone = {group for group, option in choices_in(command).items() if is_gone(group, option, command)}
+    command = [line for line in command if key_of(line) not in gone]
+    if stored and (gone or StoredRun(trial.parent).overrides is None):  # up to 0.18.0, a search stores no command
+        files = {group: stored[group]["name"] for group in ("env", "agents")} | {"market": game_of(stored["market"]).market}
+        if "env" not in choices_in(command) and files["env"] not in names("env"):
+            files["env"] = str(StoredRun(trial).config_file)
+            command = ["env.recorded.split=null", *command] if stored["env"].get("recorded") else command  # trials see no test day
         command = [*(f"{group}={name}" for group, name in files.items() if group not in choices_in(command)), *command]
     skip = "eval_seeds", "eval_first_seed", "curve_seeds", "tracking", "env.recorded.split", "agents.eval_split"
     for _ in range(2):  # a restored setting can select other defaults
         with suppress(ConfigError):
-            changed = changed_settings(trial, asdict(configure(RunConfig, command)), (*skip, *values_in(command)))
+            changed = changed_settings(trial, asdict(configure(RunConfig, command)), (*skip, *values_in(command).keys() - GROUPS))
             command = [*command, *as_overrides(changed)]
     return command
 

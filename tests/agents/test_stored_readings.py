@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import sys
 from contextlib import contextmanager
@@ -293,6 +294,20 @@ def test_a_run_from_python_keeps_the_sums_in_its_own_files(runs):
     for _ in range(2):
         train(run, Path("job"))
         assert played_columns(runs[-1].env) == played_columns(scenario(runs[-1].mixture[0])) == ("a", "b", "Toplam")
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["edited", "deleted"])
+def test_the_command_of_the_best_trial_has_its_settings_after_its_scenario_has_changed(runs, capsys, is_deleted):
+    pytest.importorskip("optuna")
+    Path("own.yaml").write_text("defaults: [tiny]\nname: own\nrequest_slots: 300\n")
+    tune.main(["env=own.yaml", "tracking=none", "trials=1"])
+    [trial] = Path("runs/tune").glob("*/trial_000")
+    command = shlex.split(capsys.readouterr().out.splitlines()[-1])[2:]
+    Path("own.yaml").write_text("defaults: [tiny]\nname: own\nrequest_slots: 400\n")
+    if is_deleted:
+        Path("own.yaml").unlink()
+    run = configure(RunConfig, tune._reproducing(trial, command))
+    assert (run.env, run.agents) == (runs[0].env, runs[0].agents)
 
 
 def test_a_later_reader_cannot_change_the_demand_of_a_run_silently(monkeypatch):

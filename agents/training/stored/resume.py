@@ -154,7 +154,7 @@ class Continued[Run]:
     def _with_stored_choices(self, command: Sequence[str], keys: set[str]) -> list[str]:
         """Let a command compose the stored run's game and learner unless it names others, and without files that are gone."""
         stored, chosen = StoredRun(self.folder).settings, choices_in(command)
-        gone = {group for group, option in chosen.items() if group not in keys and _is_gone(group, option, command)}
+        gone = {group for group, option in chosen.items() if group not in keys and is_gone(group, option, command)}
         files = {"market": game_of(stored["market"]).market}
         if self._record.overrides is None or "preset" in gone:
             files["agents"] = stored["agents"]["name"]
@@ -195,7 +195,7 @@ def _is_spelled_out(key: str, value: object) -> bool:
     return isinstance(value, str | int | float | list | dict) and "${" not in str(value)
 
 
-def _is_gone(group: str, option: object, command: Sequence[str]) -> bool:
+def is_gone(group: str, option: object, command: Sequence[str]) -> bool:
     if str(option).lower().endswith(YAML):
         return not Path(str(option)).exists()
     return option not in names(group) and not search_path_in(command)
