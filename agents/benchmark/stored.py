@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from functools import cache, reduce
+from functools import cache
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from wwwserve.agents.fingerprint import SCENARIO_KEYS, SOURCES, TRAINING_SOURCES
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.policies.registry import folder_of, names_path
 from wwwserve.agents.training.config.run_config import RunConfig
+from wwwserve.agents.training.stored.changes import value_at
 from wwwserve.agents.training.stored.former_settings import completed, plain
 from wwwserve.conf import ConfigError, flatten
 from wwwserve.envs.config_files import scenario
@@ -117,18 +118,14 @@ def former_defaults(run: RunConfig, entries: Iterable[Entry]) -> dict[str, Any]:
     for entry in entries:
         values |= _added_since(entry["training"])
         stored = completed(entry["training"])
-        values |= {key: _value_at(stored, key) for key in entry["defaults"] if run.defaults and key in run.defaults.filled}
+        values |= {key: value_at(stored, key) for key in entry["defaults"] if run.defaults and key in run.defaults.filled}
     today = completed(settings_of(run))
-    return {key: value for key, value in values.items() if _value_at(today, key) != value}
+    return {key: value for key, value in values.items() if value_at(today, key) != value}
 
 
 def _added_since(stored: Mapping[str, Any]) -> list[tuple[str, Any]]:
     known = dict(flatten(stored))
     return [(key, value) for key, value in flatten(completed(stored)) if key not in known]
-
-
-def _value_at(values: Any, key: str) -> Any:
-    return reduce(lambda part, name: (part or {}).get(name), key.split("."), values)
 
 
 def difference(entry: Mapping[str, Any], facts: Mapping[str, Any]) -> str | None:

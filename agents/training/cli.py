@@ -345,7 +345,7 @@ def _way_on(folder: Path, *, is_auto: bool) -> str:
 def _variant(run: RunConfig) -> str | None:
     """Return the overrides that differ between the runs of a sweep, except those that the run's name shows."""
     config = HydraConfig.get()
-    if config.mode != RunMode.MULTIRUN:
+    if not _is_sweep():
         return None
     skipped = {"seed", "name", *config.job.config.override_dirname.exclude_keys}
     in_title = () if run.name else (f"env={run.env.name}", f"env.name={run.env.name}", f"agents={run.agents.name}")
@@ -356,7 +356,7 @@ def _variant(run: RunConfig) -> str | None:
 def _with_own_output(run: RunConfig, folder: Path) -> RunConfig:
     """Give a run of a sweep a folder inside `output`, unless its name or its `output` tells it from the others."""
     config = HydraConfig.get()
-    if not run.output or config.mode != RunMode.MULTIRUN:
+    if not run.output or not _is_sweep():
         return run
     stored = StoredRun(folder).settings.get("output") if run.resume == AUTO else None
     if stored and Path(run.output) in (Path(stored), Path(stored).parent):

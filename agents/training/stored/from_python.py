@@ -4,7 +4,6 @@ import json
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
 from wwwserve.agents.training.config.defaults import is_among
 from wwwserve.agents.training.config.run_config import RunConfig, keep_shipped_policy
@@ -20,12 +19,9 @@ from wwwserve.games import game_of
 
 def given_record(run: RunConfig) -> dict[str, str]:
     """Return the text of the file that stands for a command. Settings that `configure` has not composed have none."""
-    return {GIVEN_FILE: json.dumps(_given(run), indent=1)} if run.defaults else {}
-
-
-def _given(run: RunConfig) -> dict[str, Any]:
-    assert run.defaults
-    return {"choices": run.defaults.choices, "keys": sorted(run.defaults.given_keys(run))}
+    if not run.defaults:
+        return {}
+    return {GIVEN_FILE: json.dumps({"choices": run.defaults.choices, "keys": sorted(run.defaults.given_keys(run))}, indent=1)}
 
 
 def continued[Run: RunConfig](run: Run, folder: Path) -> Run:

@@ -57,7 +57,7 @@ def former_scenario(name: str, run: StoredRun) -> dict[str, Any] | None:
         settings = waivers.with_waivers(settings, waivers.missing_waivers(settings | {"env": unchecked}))
     for key, file in _own_files(settings).items():
         reader = None if file.reader else run.former_reader
-        if reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
+        if reader and _reads_otherwise(settings, key, file, reader):
             file.set_reader(reader)
         _keep_sums(key, file, run)
     return None if plain(settings) == before else plain(validate(Scenario, settings["env"], name))
@@ -70,7 +70,7 @@ def migrate_demand(settings: dict[str, Any], run: StoredRun) -> None:
         reader = None if file.reader else _former_reader(key, file, run)
         if reader == "0.10.0" and file.reader_key == "values":
             warn_once(f"{file.path}: {run.folder} is older than 0.11.0, and may have read counters, gauges and gaps otherwise")
-        elif reader and _has_reader(file, reader) and _reads_otherwise(settings, key, file, reader):
+        elif reader and _reads_otherwise(settings, key, file, reader):
             file.set_reader(reader)
             warn_once(f"{file.path}: continuing with {file.reader_key}={reader}, as the run in {run.folder} has read it")
         elif key.endswith(".demand") and not file.reader and "max_idle_s" not in run.settings["env"] and _may_be_counter(key, file):
@@ -112,11 +112,6 @@ def _may_be_counter(key: str, file: DemandFile) -> bool:
     return False
 
 
-def _has_reader(file: DemandFile, release: str) -> bool:
-    """Counts are read as in 0.12.0, and only the reader of 0.11.0 is kept beside that."""
-    return file.reader_key == "format" or release == "0.11.0"
-
-
 def _former_reader(key: str, file: DemandFile, run: StoredRun) -> str | None:
     """Name the earlier release by whose rules a run has read this file."""
     if not _is_stored_file(key, file, run):
@@ -132,6 +127,8 @@ def _is_stored_file(key: str, file: DemandFile, run: StoredRun) -> bool:
 
 
 def _reads_otherwise(settings: Any, key: str, file: DemandFile, reader: str) -> bool:
+    if file.reader_key == "values" and reader != "0.11.0":  # of the former readers of counts, only that one is kept
+        return False
     former = file._replace(section=dict(file.section))
     former.set_reader(reader)
     readings = []
