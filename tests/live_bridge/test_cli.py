@@ -311,7 +311,7 @@ async def test_one_data_dir_is_not_shared_by_two_nodes(tmp_path: Path) -> None:
         (["nonsense"], "live_bridge: there is no nonsense; choose from calibrate, check, "),
         (["ledger"], "live_bridge ledger: the following arguments are required: "),
         (["ledger", "audit", "/nope"], "live_bridge ledger: /nope: does not exist"),
-        (["replay", "/nope"], "live_bridge replay: /nope: does not exist"),
+        (["replay", "/nope"], "live_bridge replay: /nope: cannot be read (No such file"),
         (["fake-engine", "--profile", "nope"], "live_bridge fake-engine: conf/serving: has no nope.yaml; "),
     ],
 )

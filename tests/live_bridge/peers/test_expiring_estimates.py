@@ -15,7 +15,7 @@ def test_a_correction_that_enlarges_the_prompts_of_a_peer_expires():
 
 
 def test_the_discount_of_a_seller_with_a_learned_speed_returns_while_it_idles():
-    engine = Mock(served=deque([Measured(0.0, 1.0, 100, 100, True)] * 2000))
+    engine = Mock(traffic=Mock(served=deque([Measured(0.0, 1.0, 100, 100, True)] * 2000)))
     exchange = Mock(_guesses=True, _engines=[engine])
     exchange._node.runner.view.open_requests.return_value = 0
     exchange._node.runner.clock.now.side_effect = [2.0, 7200.0]

@@ -246,7 +246,7 @@ async def test_an_idle_engine_quotes_low_until_its_speed_is_measured():
         context(runner=runner_of(scheduler(terms=TERMS))),
     )
     for served in (0, 8, 2000):
-        engine = Mock(served=[Mock(end_s=node.runner.clock.now())] * served)
+        engine = Mock(traffic=Mock(served=[Mock(end_s=node.runner.clock.now())] * served))
         await quotes.QuoteExchange(node, Mock(), Mock(), server, [engine]).answer(Mock(sender="ann"), Mock())
     untried, uncertain, measured = (call.args[3]["cost"] for call in server.reply.call_args_list)
     assert [untried / measured, uncertain / measured] == pytest.approx([0.1, 0.7], rel=0.05)
