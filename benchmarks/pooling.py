@@ -110,7 +110,7 @@ def table(results: Found) -> str:
         attained, missed = (np.array([sum(pool[case][key]) for pool in results["pools"]]) for key in ("attained", "missed"))
         attainment = attained / (attained + missed)
         together, worst_off = savings(results, case)
-        saved = ["", "", ""] if case == EACH_ALONE else [_percent(together), _percent(worst_off), f"{worst_off.min():z.0%}"]
+        saved = ["", "", ""] if case == EACH_ALONE else [_percent(together), _percent(worst_off), f"{worst_off.min():z.1%}"]
         rows.append([case, *saved, f"{attainment.mean():.2%}", f"{attainment.min():.1%}"])
     heads = ["owners", "all save", "the worst-off owner saves", "at worst", "attainment", "at worst"]
     (learned, learned_worst), (fixed, fixed_worst) = savings(results, DEFAULT), savings(results, RULES)

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from benchmarks import figures, results
+from benchmarks import figures, pooling, results
 from benchmarks.mechanisms import mechanisms
 from benchmarks.published import KEPT, SETTINGS, benchmark, kept, settings_of
 from benchmarks.results import PAGES, ROOT, fill
@@ -199,6 +199,16 @@ def test_the_readme_repeats_the_measured_saving_of_default_nodes() -> None:
     saving, _, _, lost, *_ = re.findall(r"\b\d[\d.]*%?", results.TABLES["default_saving"](kept("simulator/reserve")))
     readme = " ".join((ROOT / "README.md").read_text("utf-8").split())
     assert f"save {saving} of the GPU cost" in readme and f"at most {lost} points" in readme
+
+
+def test_the_readme_repeats_the_measured_savings_of_pools() -> None:
+    together, worst_off = pooling.savings(kept("simulator/pooling"), pooling.DEFAULT)
+    readme = (ROOT / "README.md").read_text("utf-8")
+    assert f"pay {together.mean():.0%} less together" in readme
+    assert (
+        f"saves {worst_off.mean():.0%} on average, but in one pool of {len(together)} it paid {-worst_off.min():.1%} more" in readme
+    )
+    assert (worst_off < 0.0).sum() == 1
 
 
 def test_the_default_provider_is_better_for_its_owner_and_as_safe_as_its_predecessor() -> None:
