@@ -85,8 +85,14 @@ class Continued[Run]:
         command = repeated_overrides(settings_in(overrides), self._record)
         keys = self._changed_keys(command, GROUPS)
         has_progress = self.search or checkpoint_files(self.folder) or RunState.read(self.folder).score is not None
-        is_changed = keys or values_in(command) != values_in(stored_overrides(self._record))
-        return self._checked(command, command, {""} if is_changed and not has_progress else keys)
+        return self._checked(command, command, {""} if not has_progress and (keys or self._has_other_values(command)) else keys)
+
+    def _has_other_values(self, command: Sequence[str]) -> bool:
+        """A run from Python has no command, so the values are compared with its settings."""
+        if self._record.overrides is not None:
+            return values_in(command) != values_in(stored_overrides(self._record))
+        stored = self._stored()
+        return any(value_at(stored, key) != value for key, value in values_in(command).items() if key not in GROUPS)
 
     def beside(self, overrides: Sequence[str], first: Sequence[str]) -> Run:
         """For a new run of a sweep or search. It has the settings of the stored one, and the defaults that its own values select.
