@@ -20,7 +20,16 @@ from wwwserve.agents.policies.inference import (
     draw_stride,
 )
 from wwwserve.agents.policies.interface import HEADS, Actions, Policy, Sampling, card_of
-from wwwserve.agents.policies.loading import PolicyLike, as_loaded, load, load_each, load_trained, mix_policies, with_distinct_names
+from wwwserve.agents.policies.loading import (
+    PolicyLike,
+    as_loaded,
+    load,
+    load_each,
+    load_trained,
+    mix_policies,
+    source_folder,
+    with_distinct_names,
+)
 from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, MixedPolicy, member_seed
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, read_card
 
@@ -63,6 +72,7 @@ __all__ = [
     "member_seed",
     "mix_policies",
     "read_card",
+    "source_folder",
     "with_distinct_names",
     "without_release",
 ]

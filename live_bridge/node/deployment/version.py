@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from live_bridge.node.deployment.user_code import code_sha256
-from wwwserve.agents.policies.loading import source_folder
-from wwwserve.agents.policies.policy import LoadedPolicy, OnnxPolicy
+from wwwserve.agents.policies.policy import LoadedPolicy, OnnxPolicy, source_folder
 from wwwserve.agents.policies.registry import CARD_FILE, user_code_of
 from wwwserve.reserve_model import ReserveModel
 
