@@ -37,6 +37,7 @@ from wwwserve.agents.evaluation.drift_check import warning_once
 from wwwserve.agents.evaluation.episodes import check_size
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.scoring import lineup_of
+from wwwserve.agents.evaluation.trained_game import describe_limits
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.policies.registry import user_code_of
 from wwwserve.agents.training.config.run_config import RunConfig
@@ -182,7 +183,7 @@ def write_report(settings: Settings) -> None:
         table = with_quote_note(table, (name for result in results.values() for name in result.with_learned_quote))
         stored = {path: entry for name in results for path, entry in read_entries(folder / name, old=old).items()}
         table = with_stale_marks(table, {path: entry["name"] for path, entry in stored.items() if is_stale(entry, path.parent)})
-        tables.append(f"{OLD_ENTRIES}\n\n{table}" if old else table)
+        tables.append(f"{OLD_ENTRIES}\n\n{table}" if old else f"{table}\n\n{_limits_note(results)}")
         if whole and (benchmark.report == "populations" or any(result.learners for result in whole.values())):
             drawn.append(whole)
     text = "\n\n".join(tables)
@@ -193,6 +194,13 @@ def write_report(settings: Settings) -> None:
         picture = draw(folder / "figure.png", partial(report.figure, drawn[0]), report.size)
         if picture:
             print(f"wrote {picture}")
+
+
+def _limits_note(results: Mapping[str, scores.TaskResult]) -> str:
+    tasks = defaultdict(list)
+    for name, result in results.items():
+        tasks[describe_limits(result.task.simulation.env.limits)].append(name)
+    return "\n".join(f"Played {limits}: {', '.join(names)}." for limits, names in tasks.items())
 
 
 def _is_whole(benchmark: Benchmark, old: scores.TaskResult) -> bool:
