@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import numpy as np
 
+from tests.envs.play import make
 from tests.envs.small_market import PROFILES, market, who
-from tests.envs.wwwserve.play import make
 from tests.market.rows import TERMS
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.market import deadlines

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from tests.envs.play import BatchedMarket
 from tests.envs.small_market import PROFILES, Tables, market, who
-from tests.envs.wwwserve.play import BatchedMarket
 from tests.market.rows import TERMS
 from wwwserve.market import queues
 from wwwserve.market.action import TIERS

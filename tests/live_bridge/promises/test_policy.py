@@ -15,7 +15,7 @@ import pytest
 from live_bridge.scheduler import policy_runner
 from live_bridge.scheduler.policy_runner import load_policy
 from tests.live_bridge import policies
-from tests.live_bridge.deployment.helpers import Users, log_of, reloaded, set_in
+from tests.live_bridge.node.deployment.helpers import Users, log_of, reloaded, set_in
 from tests.live_bridge.real_nodes import PATIENCE_S, Engine, RunningNodes, calm, running_nodes
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError
 
