@@ -149,7 +149,8 @@ def test_a_file_in_a_subfolder_is_chosen_and_extended_by_its_name(tmp_path: Path
 
 @pytest.mark.parametrize("group", ["env", "market"])
 def test_names_are_unique_across_subfolders(group: str) -> None:
-    assert sorted(path.stem for path in (conf.FOLDER / group).rglob("[!_]*.yaml")) == conf.names(group)
+    files = (conf.FOLDER / group).rglob("[!_]*.yaml", recurse_symlinks=True)
+    assert sorted(path.stem for path in files) == conf.names(group)
 
 
 @pytest.mark.parametrize("name", conf.names("env"))
