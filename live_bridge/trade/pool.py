@@ -49,7 +49,7 @@ def format_pool(labels: Mapping[str, str], purchases: Mapping[str, float], uses:
         rows.append([f"  {labels[member]}", *used, gpu_cost, format(purchases[member], spec), outlay, share(member, outlays)])
     lines = ["the pool, in currency; each member states its own tokens and GPU cost:", format_table(rows, text_columns=1)]
     if len(uses) < len(purchases):
-        lines.append("a member tells these only while both nodes run a release after 0.18.0")
+        lines.append("these figures need both nodes to be running and reachable, with a release after 0.18.0")
     if len(tokens) < len(uses):
         lines.append("tokens are unknown for a period with days of 0.18.0 or earlier; choose a later --since")
     if len(tokens) < len(purchases):
