@@ -145,7 +145,7 @@ def test_every_event_log_opens_and_a_plan_takes_its_requests(release: Path) -> N
         events = list(read_lines(header, iter(lines), str(file)))
         own = [event.values for event in events if event.name == "RequestArrived" and not event.values["peers"]]
         log = node_folder._Reader()
-        log.read(file, lambda _: None)
+        log.read(file)
         assert log.requests()["prompt_tokens"].tolist() == [max(values["prompt_tokens"], 1) for values in own]
     for file in release.rglob("event_log.jsonl"):
         model = "chat" if b'["code"]' in file.read_bytes() else None  # a node of 0.5.0 has several

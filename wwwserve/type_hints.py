@@ -10,8 +10,6 @@ from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
-import cloudpickle
-
 
 def quote_hints(function: object) -> None:
     """Replace a function's hints by their text if they cannot be evaluated, as `from __future__ import annotations` would."""
@@ -24,15 +22,16 @@ def quote_hints(function: object) -> None:
             one.__annotations__ = get_annotations(one, format=Format.STRING)
 
 
-class _QuotingPickler(cloudpickle.Pickler):  # type: ignore[misc]  # cloudpickle ships no types
-    def reducer_override(self, value: Any) -> Any:
-        quote_hints(value)
-        if isinstance(value, ForwardRef):  # the type of a dataclass's field, which would take its whole module along
-            value.__globals__ = value.__cell__ = value.__stringifier_dict__ = None  # type: ignore[attr-defined]
-        return super().reducer_override(value)
-
-
 def quote_hints_within(value: object) -> None:
     """Quote the hints of every function that cloudpickle would send with `value`."""
+    import cloudpickle  # a node imports this module, and lacks that package
+
+    class QuotingPickler(cloudpickle.Pickler):  # type: ignore[misc]  # cloudpickle ships no types
+        def reducer_override(self, value: Any) -> Any:
+            quote_hints(value)
+            if isinstance(value, ForwardRef):  # the type of a dataclass's field, which would take its whole module along
+                value.__globals__ = value.__cell__ = value.__stringifier_dict__ = None  # type: ignore[attr-defined]
+            return super().reducer_override(value)
+
     with suppress(Exception):  # whoever pickles it reports what else is wrong
-        _QuotingPickler(io.BytesIO()).dump(value)
+        QuotingPickler(io.BytesIO()).dump(value)
