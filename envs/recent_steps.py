@@ -49,10 +49,13 @@ class RecentSteps:
 
     def note_observations(self, observations: NDArray[Any], masks: NDArray[np.int8]) -> None:
         """Both have the types of a batch: float32 and int8."""
-        if len(self._latest) * self._rows >= _ROWS_STORED_TOGETHER:
+        shown = observations.tobytes()
+        latest = self._latest
+        has_other_version = latest and len(shown) != len(latest[0][0])
+        if has_other_version or len(latest) * self._rows >= _ROWS_STORED_TOGETHER:
             self._store()
-            self._latest.clear()
-        self._latest.append([observations.tobytes(), self._no_levels, masks.tobytes()])
+            latest.clear()
+        latest.append([shown, self._no_levels, masks.tobytes()])
         self.count += 1
 
     def note_levels(self, levels: NDArray[np.int64]) -> None:

@@ -17,3 +17,12 @@ def test_the_ring_holds_the_last_steps_in_order_whenever_it_is_read():
         ring.note_levels(levels[step])
     for kept, given in zip(ring.read(), (fingerprints(seen), levels, masks), strict=True):
         assert np.array_equal(kept, given[500:, 1:2])
+
+
+def test_the_version_of_the_observations_may_change_between_steps():
+    masks = np.ones((2, 20), np.int8)
+    steps = RecentSteps(masks)
+    shown = [np.full((2, entries), 0.5, np.float32) for entries in (95, 106, 106, 95)]
+    for observations in shown:
+        steps.note_observations(observations, masks)
+    assert np.array_equal(steps.read()[0], [fingerprints(observations) for observations in shown])
