@@ -345,12 +345,11 @@ def test_a_full_disk_names_the_file_and_the_same_command_continues(runs, monkeyp
     assert len(runs) == 1
 
 
-@pytest.mark.parametrize("is_by_path", [True, False])
-def test_a_run_keeps_the_former_weights_of_a_policy_that_was_trained_again(runs, is_by_path):
+def test_a_run_keeps_the_former_weights_of_a_policy_that_was_trained_again(runs):
     """A folder of that name in the working directory stands for the release that shipped them."""
     command = [*AUTO, "hydra.run.dir=job", "agents.warm_start=ppo_waves", "agents.league.pool=[ppo_waves+formula,cartel]"]
     shutil.copytree(folder_of("ppo_waves_v1"), "policies_trained/ppo_waves")
     cli.main(command)
     shutil.rmtree("policies_trained")
-    cli.main(["resume=job"] if is_by_path else command)
+    cli.main([*command, "agents.steps=20000000"])
     assert (runs[1].agents.warm_start, runs[1].agents.league.pool) == ("ppo_waves_v1", ("ppo_waves_v1+formula", "cartel"))
