@@ -538,9 +538,9 @@ def test_a_model_saved_by_stable_baselines3_is_exported_and_plays_as_in_0_17_0(n
 AS_A_NODE = OWN_TARGET | CHECKED | {"env.size_estimator": True, "env.limits.reserve": "learned", "env.limits.make_or_buy": True}
 TOWN = {"scenario": "town.yaml"}
 DIGESTS_OF_0_18_0 = [
-    ({}, 1, "ppo_node_v1", "fc211e597d464ab6", [3092.15, 1799.88, 24895.4]),
-    (TOWN | {"overrides": AS_A_NODE}, 2, "ppo_node_v1", "3da9266126cfc779", [2600.4, 1297.45, 6619.3]),
-    ({"scenario": "./ppo_node/card.yaml"}, 3, "ppo_node_v1", "644c578823441973", [5248.19, 2687.31, 28121.23]),
+    ({}, 1, "ppo_node", "fc211e597d464ab6", [3092.15, 1799.88, 24895.4]),
+    (TOWN | {"overrides": AS_A_NODE}, 2, "ppo_node", "3da9266126cfc779", [2600.4, 1297.45, 6619.3]),
+    ({"scenario": "./ppo_node/card.yaml"}, 3, "ppo_node", "644c578823441973", [5248.19, 2687.31, 28121.23]),
     (TOWN, 4, "runs/entropy/0*/ppo_*", "02cc0d43b7f2789d", [2393.15, 1292.4, 6641.08]),
     (TOWN, 5, "runs/finished/*/response", "617c5e8a1b0b1cea", [2064.33, 1052.23, 6211.1]),
     (TOWN, 6, "runs/stopped/*/continued/response", "abc5f596796a5579", [1537.17, 780.56, 6246.94]),

@@ -13,7 +13,7 @@ seeds:
 scores:
   waves:
     slo_attainment:
-      ppo_node: [0.981366, 0.969312, 0.99342]
+      ppo_node_v1: [0.981366, 0.969312, 0.99342]
       pricing_rule: [0.977552, 0.959392, 0.995712]
       tuned_autoscaler: [0.981987, 0.970433, 0.993541]
       merit_order: [0.983448, 0.971387, 0.995509]
@@ -28,7 +28,7 @@ scores:
       pricing_autoscaler: [0.982038, 0.972194, 0.991882]
       tuned_pricing_rule: [0.982598, 0.97373, 0.991467]
     latency_s_mean:
-      ppo_node: [53.3323, 45.6285, 61.0361]
+      ppo_node_v1: [53.3323, 45.6285, 61.0361]
       pricing_rule: [59.5378, 52.0349, 67.0407]
       tuned_autoscaler: [56.0604, 48.9776, 63.1432]
       merit_order: [55.2641, 48.2747, 62.2535]
@@ -43,7 +43,7 @@ scores:
       pricing_autoscaler: [51.5627, 43.9348, 59.1906]
       tuned_pricing_rule: [55.5841, 48.0138, 63.1544]
     latency_s_p50:
-      ppo_node: [27.4173, 25.2914, 29.5432]
+      ppo_node_v1: [27.4173, 25.2914, 29.5432]
       pricing_rule: [28.2699, 25.4557, 31.0841]
       tuned_autoscaler: [27.4928, 25.2907, 29.6949]
       merit_order: [27.3902, 24.9489, 29.8315]
@@ -58,7 +58,7 @@ scores:
       pricing_autoscaler: [27.198, 25.0019, 29.3941]
       tuned_pricing_rule: [27.101, 24.6803, 29.5216]
     latency_s_p95:
-      ppo_node: [119.213, 100.369, 138.057]
+      ppo_node_v1: [119.213, 100.369, 138.057]
       pricing_rule: [155.769, 132.679, 178.858]
       tuned_autoscaler: [129.127, 110.2, 148.053]
       merit_order: [126.498, 106.451, 146.546]
@@ -73,7 +73,7 @@ scores:
       pricing_autoscaler: [110.894, 89.1234, 132.665]
       tuned_pricing_rule: [132.65, 109.957, 155.342]
     ttft_s_mean:
-      ppo_node: [10.0798, 5.51547, 14.6441]
+      ppo_node_v1: [10.0798, 5.51547, 14.6441]
       pricing_rule: [12.0357, 7.21628, 16.855]
       tuned_autoscaler: [9.54728, 5.24984, 13.8447]
       merit_order: [9.35314, 4.96683, 13.7394]
@@ -88,7 +88,7 @@ scores:
       pricing_autoscaler: [9.08131, 4.9287, 13.2339]
       tuned_pricing_rule: [10.2328, 5.84426, 14.6213]
     goodput_rps:
-      ppo_node: [3.45456, 2.73535, 4.17378]
+      ppo_node_v1: [3.45456, 2.73535, 4.17378]
       pricing_rule: [3.43296, 2.72763, 4.13829]
       tuned_autoscaler: [3.47791, 2.77169, 4.18413]
       merit_order: [3.46358, 2.74629, 4.18087]
@@ -103,7 +103,7 @@ scores:
       pricing_autoscaler: [3.47109, 2.75656, 4.18561]
       tuned_pricing_rule: [3.47533, 2.75754, 4.19313]
     delegated_share:
-      ppo_node: [0.703089, 0.669495, 0.736682]
+      ppo_node_v1: [0.703089, 0.669495, 0.736682]
       pricing_rule: [0.642505, 0.590542, 0.694468]
       tuned_autoscaler: [0.733888, 0.698747, 0.769029]
       merit_order: [0.710118, 0.67819, 0.742045]
@@ -118,7 +118,7 @@ scores:
       pricing_autoscaler: [0.725167, 0.696688, 0.753647]
       tuned_pricing_rule: [0.723075, 0.68792, 0.75823]
     unfinished_share:
-      ppo_node: [0.0, 0.0, 3.39635e-06]
+      ppo_node_v1: [0.0, 0.0, 3.39635e-06]
       pricing_rule: [0.0, 0.0, 3.56805e-05]
       tuned_autoscaler: [0.0, 0.0, 2.64378e-06]
       merit_order: [0.0, 0.0, 1.30082e-05]
@@ -133,7 +133,7 @@ scores:
       pricing_autoscaler: [0.0, 0.0, 5.95705e-05]
       tuned_pricing_rule: [0.0, 0.0, 0.0]
     welfare:
-      ppo_node: [4095.84, 2850.1, 5341.58]
+      ppo_node_v1: [4095.84, 2850.1, 5341.58]
       pricing_rule: [3680.43, 2446.9, 4913.97]
       tuned_autoscaler: [4388.56, 3078.44, 5698.68]
       merit_order: [3963.17, 2609.12, 5317.22]
@@ -148,7 +148,7 @@ scores:
       pricing_autoscaler: [4271.15, 2921.78, 5620.52]
       tuned_pricing_rule: [4311.1, 2956.41, 5665.79]
     latency_s_p99:
-      ppo_node: [210.293, -9.3037, 429.889]
+      ppo_node_v1: [210.293, -9.3037, 429.889]
       pricing_rule: [330.531, 82.0491, 579.012]
       tuned_autoscaler: [217.76, 6.00987, 429.509]
       merit_order: [183.486, -22.2362, 389.208]
@@ -169,7 +169,7 @@ scores:
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
     gpu_cost:
-      ppo_node: [0.778788, 0.712967, 0.84461]
+      ppo_node_v1: [0.778788, 0.712967, 0.84461]
       pricing_rule: [0.85925, 0.79069, 0.927809]
       tuned_autoscaler: [0.785516, 0.725929, 0.845102]
       merit_order: [0.859588, 0.795758, 0.923417]

@@ -13,7 +13,7 @@ seeds:
 scores:
   wwwserve:
     slo_attainment:
-      ppo_waves: [0.984539, 0.980169, 0.988909]
+      ppo_waves_v1: [0.984539, 0.980169, 0.988909]
       pricing_rule: [0.97415, 0.968289, 0.980011]
       tuned_autoscaler: [0.966794, 0.959614, 0.973974]
       merit_order: [0.967171, 0.95993, 0.974412]
@@ -28,7 +28,7 @@ scores:
       pricing_autoscaler: [0.970923, 0.965987, 0.975859]
       tuned_pricing_rule: [0.96851, 0.961366, 0.975654]
     latency_s_mean:
-      ppo_waves: [58.1604, 51.7297, 64.5912]
+      ppo_waves_v1: [58.1604, 51.7297, 64.5912]
       pricing_rule: [66.2255, 59.2824, 73.1686]
       tuned_autoscaler: [65.7031, 58.6561, 72.7501]
       merit_order: [66.7898, 59.201, 74.3786]
@@ -43,7 +43,7 @@ scores:
       pricing_autoscaler: [59.5689, 53.1052, 66.0326]
       tuned_pricing_rule: [64.0363, 56.8176, 71.255]
     latency_s_p50:
-      ppo_waves: [28.1184, 26.0233, 30.2136]
+      ppo_waves_v1: [28.1184, 26.0233, 30.2136]
       pricing_rule: [28.9014, 26.8367, 30.966]
       tuned_autoscaler: [29.5022, 27.3806, 31.6239]
       merit_order: [29.2222, 26.9102, 31.5342]
@@ -58,7 +58,7 @@ scores:
       pricing_autoscaler: [28.7818, 27.1013, 30.4624]
       tuned_pricing_rule: [29.1002, 27.1228, 31.0775]
     latency_s_p95:
-      ppo_waves: [136.502, 119.978, 153.026]
+      ppo_waves_v1: [136.502, 119.978, 153.026]
       pricing_rule: [173.105, 155.346, 190.864]
       tuned_autoscaler: [157.349, 141.417, 173.281]
       merit_order: [168.829, 150.62, 187.037]
@@ -73,7 +73,7 @@ scores:
       pricing_autoscaler: [138.547, 121.643, 155.452]
       tuned_pricing_rule: [156.554, 138.803, 174.305]
     ttft_s_mean:
-      ppo_waves: [9.61715, 6.95644, 12.2779]
+      ppo_waves_v1: [9.61715, 6.95644, 12.2779]
       pricing_rule: [13.1546, 9.50592, 16.8033]
       tuned_autoscaler: [14.2887, 10.0217, 18.5558]
       merit_order: [14.2405, 10.0974, 18.3836]
@@ -88,7 +88,7 @@ scores:
       pricing_autoscaler: [11.4773, 8.19999, 14.7546]
       tuned_pricing_rule: [13.0182, 9.37866, 16.6578]
     goodput_rps:
-      ppo_waves: [3.34664, 2.80407, 3.88921]
+      ppo_waves_v1: [3.34664, 2.80407, 3.88921]
       pricing_rule: [3.3428, 2.81098, 3.87461]
       tuned_autoscaler: [3.29144, 2.7786, 3.80428]
       merit_order: [3.31981, 2.79945, 3.84018]
@@ -103,7 +103,7 @@ scores:
       pricing_autoscaler: [3.33157, 2.7992, 3.86393]
       tuned_pricing_rule: [3.31682, 2.78964, 3.844]
     delegated_share:
-      ppo_waves: [0.726753, 0.698505, 0.755001]
+      ppo_waves_v1: [0.726753, 0.698505, 0.755001]
       pricing_rule: [0.643911, 0.619906, 0.667916]
       tuned_autoscaler: [0.735256, 0.714134, 0.756378]
       merit_order: [0.614699, 0.591068, 0.638329]
@@ -118,7 +118,7 @@ scores:
       pricing_autoscaler: [0.608589, 0.583844, 0.633335]
       tuned_pricing_rule: [0.630249, 0.602831, 0.657667]
     unfinished_share:
-      ppo_waves: [0.0, 0.0, 1.68089e-07]
+      ppo_waves_v1: [0.0, 0.0, 1.68089e-07]
       pricing_rule: [0.0, 0.0, 4.94101e-06]
       tuned_autoscaler: [0.0, 0.0, 3.08196e-05]
       merit_order: [0.0, 0.0, 3.55814e-06]
@@ -133,7 +133,7 @@ scores:
       pricing_autoscaler: [0.0, 0.0, 1.40335e-06]
       tuned_pricing_rule: [0.0, 0.0, 7.28224e-06]
     welfare:
-      ppo_waves: [4506.71, 3652.59, 5360.82]
+      ppo_waves_v1: [4506.71, 3652.59, 5360.82]
       pricing_rule: [4081.48, 3206.61, 4956.34]
       tuned_autoscaler: [4383.91, 3560.32, 5207.5]
       merit_order: [4028.89, 3201.43, 4856.35]
@@ -148,7 +148,7 @@ scores:
       pricing_autoscaler: [4444.0, 3587.79, 5300.21]
       tuned_pricing_rule: [4333.57, 3470.82, 5196.33]
     latency_s_p99:
-      ppo_waves: [228.768, 113.573, 343.963]
+      ppo_waves_v1: [228.768, 113.573, 343.963]
       pricing_rule: [379.09, 177.178, 581.002]
       tuned_autoscaler: [426.595, 189.319, 663.872]
       merit_order: [416.881, 171.31, 662.451]
@@ -169,7 +169,7 @@ scores:
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
     gpu_cost:
-      ppo_waves: [0.72348, 0.676306, 0.770653]
+      ppo_waves_v1: [0.72348, 0.676306, 0.770653]
       pricing_rule: [0.785872, 0.746385, 0.82536]
       tuned_autoscaler: [0.687716, 0.636352, 0.739079]
       merit_order: [0.77942, 0.738433, 0.820408]
