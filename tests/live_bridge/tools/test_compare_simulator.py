@@ -251,6 +251,7 @@ def test_a_mistake_is_one_line_and_nothing_is_started(
     words: list[str], text: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("live_bridge.tools.compare.compare_simulator._play_all", lambda *_: pytest.fail("nodes were started"))
+    monkeypatch.setattr("logging.root.handlers", [])  # that of an earlier test's node writes to a stream that is closed
     assert cli.main(["compare", *words]) == 2
     output = capsys.readouterr().err
     assert text in output and "Traceback" not in output

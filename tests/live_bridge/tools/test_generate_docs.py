@@ -113,7 +113,8 @@ def test_the_pages_name_commands_at_all() -> None:
 
 
 @pytest.mark.parametrize(("page", "words"), list(commands()), ids=lambda part: part if isinstance(part, str) else " ".join(part))
-def test_a_command_of_the_pages_is_one_that_is_taken(page: str, words: list[str]) -> None:
+def test_a_command_of_the_pages_is_one_that_is_taken(page: str, words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("shutil.which", str)  # of its engine's commands
     parser = argparse.ArgumentParser(exit_on_error=False)
     importlib.import_module(JOBS[words[0]].module).add_arguments(parser)
     args = parser.parse_args(["1.5" if word == "$credits" else word for word in words[1:]])
