@@ -27,7 +27,7 @@ drawn_markets: null         # train on markets drawn under recorded days instead
 finetune: null              # adapt a provider to env, and advise whether to serve it; preset=finetune sets it
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function
   share: null               # their agent-steps over those of the learner; 0 = keep the quote function. null = 1 where ppo, maskable_ppo or exported
-                            # trades in the open market, but at most 3,025,000 agent-steps among rivals; else 0 in an elastic market
+                            # trades in the open market, but at most 6,050,000 agent-steps among rivals; else 0 in an elastic market
                             # or with independent learners, and 0.5 in others
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations

@@ -121,6 +121,8 @@ OPEN = Game(
         "ppo_waves": "the default scenario: the policy of `make train`",
     },
     older_policies={
+        "ppo_node_v1": "what ppo_node was in 0.18.0",
+        "ppo_waves_v1": "what ppo_waves was in 0.17.0 and 0.18.0",
         "ppo_provider_v4": "a node that trades, at a fixed markup",
         "ppo_provider_v3": "a node that trades, with a heavily shaped reward",
         "ppo_provider_v2": "a node that trades without a target attainment",

@@ -16,7 +16,7 @@ from wwwserve.agents.policies.interface import warn_without_market
 from wwwserve.agents.policies.price_head import with_assumed_prices
 from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE_LEVELS
 from wwwserve.market.market_config import OPEN_VERSION
-from wwwserve.market.observation import AT, OBSERVATION_SIZE
+from wwwserve.market.observation import AT, OBSERVATION_SIZE, PRICE_AT
 from wwwserve.market.power import RELEASE, START
 from wwwserve.market.provider import PROVIDER
 
@@ -241,6 +241,39 @@ class TunedPricingRule(PricingRule):
         return levels
 
 
+UNDER_TARGET = {
+    "target": 0.97,
+    "band": 1.6,
+    "fast_share": 1.2,
+    "markup": 4.3,
+    "elasticity": 2.9,
+    "least": 2.1,
+    "specialise_from": 17.0,
+}
+"""The settings of TunedPricingRule that the same search finds under a node's limits."""
+
+
+class Rival(TunedPricingRule):
+    """`tuned_pricing_rule`. A provider that has a target attainment plays with the settings UNDER_TARGET."""
+
+    def __init__(self, *target: float) -> None:
+        """Take the utilisation of NAME:TARGET, which replaces both tuned ones."""
+        super().__init__(*target)
+        self.under_target = TunedPricingRule(**UNDER_TARGET | dict(zip(["target"], target, strict=False)))
+
+    def runs(self, observation: Array) -> Array:
+        return np.where(_has_target(observation), self.under_target.runs(observation), super().runs(observation))
+
+    def routing(self, observation: Array) -> NDArray[np.int64]:
+        self.under_target.markups = self.markups
+        return np.where(_has_target(observation)[:, None], self.under_target.routing(observation), super().routing(observation))
+
+
+def _has_target(observation: Array) -> Array:
+    """Only a target makes the risk of local demand read 0. Without such demand, the observation does not tell."""
+    return np.asarray((observation[:, PRICE_AT.own_demand_risk] == 0.0) & (observation[:, PRICE_AT.own_demand_share] > 0.0))
+
+
 @dataclass
 class TunedAutoscaler(Autoscaler):
     """Central, with quotes and tiers: runs the fewest engines whose goodput and places cover a forecast of the demand."""
@@ -308,5 +341,5 @@ AUTOSCALERS: dict[str, Any] = {
     "pricing_rule": PricingRule,
     "tuned_autoscaler": TunedAutoscaler,
     "pricing_autoscaler": PricingAutoscaler,
-    "tuned_pricing_rule": TunedPricingRule,
+    "tuned_pricing_rule": Rival,
 }

@@ -7,7 +7,7 @@ import numpy as np
 
 from wwwserve.agents.policies.inference import Drawing, Draws, OnnxPolicy, PartlyFixedPolicy
 from wwwserve.agents.policies.interface import Actions, Policy
-from wwwserve.agents.policies.registry import NODE_POLICIES, OPEN_POLICY, PolicyError, shipped_folder
+from wwwserve.agents.policies.registry import NODE_POLICIES, OPEN_POLICY, PolicyError, read_card, shipped_folder
 from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -36,9 +36,13 @@ class Standby:
         self._load(OPEN_POLICY)
 
     def _load(self, name: str) -> None:
-        if name not in NODE_POLICIES:
+        """Take a name, or the checksum of a policy's weights."""
+        folders = (shipped_folder(one) for one in NODE_POLICIES)
+        folder = next((one for one in folders if name in (one.name, read_card(one)["policy_sha256"])), None)
+        if folder is None:
             raise PolicyError(f"the target of a handover must be {' or '.join(NODE_POLICIES)}, got {name}; upgrade wwwserve")
-        self.name, self._default = name, OnnxPolicy(shipped_folder(name))
+        self._default = OnnxPolicy(folder)
+        self.checksum: str = self._default.card["policy_sha256"]
         self._default.lacks_market = False  # the quote stays that of the policy
 
     @property
@@ -51,7 +55,7 @@ class Standby:
 
     def resume(self, saved: Draws, name: str) -> None:
         """Continue from earlier draws. They advance with the policy, which is the caller's and stays as it is."""
-        if name != self.name:
+        if name != self.checksum:
             self._load(name)
         draws = self._policy.next_draws
         self._resumed = None if saved == draws else (saved, draws.decisions)

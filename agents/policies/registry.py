@@ -70,9 +70,10 @@ ELASTIC_KINDS = {name: _BUILT_IN[name] for name in ELASTIC.rules}
 FLEET_KINDS = {name: _BUILT_IN[name] for name in FLEET.rules}
 OPEN_KINDS = {name: _BUILT_IN[name] for name in OPEN.rules}
 OPEN_POLICY = OPEN.policy
-FORMER_OPEN_POLICY = "ppo_provider_v4"
-"""The target of each handover in event logs and saved states up to 0.17.0, which do not name it."""
-NODE_POLICIES = OPEN_POLICY, FORMER_OPEN_POLICY
+RETRAINED = {"ppo_node": "ppo_node_v1", "ppo_waves": "ppo_waves_v1"}
+"""Policies that had other weights up to 0.18.0, with the names that those weights have now."""
+FORMER_OPEN_POLICY = RETRAINED[OPEN_POLICY]
+NODE_POLICIES = OPEN_POLICY, FORMER_OPEN_POLICY, "ppo_provider_v4"
 """These are made for the limits of a default node, so they are not served as trained."""
 PROVIDER_POLICY = ELASTIC.policy
 TARGET_POLICY = FLEET.policy

@@ -17,7 +17,7 @@ from wwwserve.agents.policies.handover import Standby, why_no_handover
 from wwwserve.agents.policies.inference import Draws, OnnxPolicy
 from wwwserve.agents.policies.input_drift import InputDrift
 from wwwserve.agents.policies.interface import Actions, Policy, card_of
-from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, advice_of
+from wwwserve.agents.policies.registry import RETRAINED, advice_of
 from wwwserve.errors import warn_once
 from wwwserve.market.action import COMMIT, middle_price
 from wwwserve.market.observation import AT
@@ -110,7 +110,7 @@ class Supervisor:
         draws = [party.standby and party.standby.next_draws for party in self._parties]
         state |= {"supervisor": np.array(self._description), "supervisor_draws": np.array(json.dumps(draws, default=int).encode())}
         for standby in filter(None, (party.standby for party in self._parties)):  # all have the same
-            state["supervisor_standby"] = np.array(standby.name.encode())
+            state["supervisor_standby"] = np.array(standby.checksum.encode())
         return state | {name: array.copy() for name, array in self._memory().items()}
 
     def parties_if_saved_in(self, state: Mapping[str, np.ndarray]) -> list[_Party]:
@@ -121,7 +121,8 @@ class Supervisor:
         self._was_offline[:] = state.get("was_offline", False)
         if not self._parties:
             return
-        standby = state["supervisor_standby"].item().decode() if "supervisor_standby" in state else FORMER_OPEN_POLICY
+        standby = state["supervisor_standby"].item().decode() if "supervisor_standby" in state else "ppo_provider_v4"
+        standby = RETRAINED.get(standby, standby)  # 0.18.0 has stored a name, and earlier releases nothing
         for party, draws in zip(self._parties, json.loads(state["supervisor_draws"].item()), strict=True):
             if party.standby:
                 party.standby.resume(Draws(*draws), standby)

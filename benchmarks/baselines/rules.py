@@ -1,7 +1,7 @@
 """The rules to tune, each with its market and the start of its search."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from time import process_time
@@ -15,6 +15,7 @@ from wwwserve.agents.exploit.search import CANDIDATES, Settings, evolve
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.market.action import LEVELS
+from wwwserve.reserve_model import FALLBACK
 
 EPISODES = 16
 """On which the candidates of a generation are compared."""
@@ -31,10 +32,12 @@ class Rule:
     market: str = "open"
     rival: Settings | None = None  # the result of another search
     final_episodes: int = 192
+    limits: Mapping[str, Any] | None = None  # of nodes; None = those of the scenario
 
     @cached_property
     def simulation(self) -> Simulation:
-        return Simulation(env=scenario(self.env), market=terms(self.market))
+        simulation = Simulation(env=scenario(self.env), market=terms(self.market))
+        return simulation if self.limits is None else scoring.on_nodes(simulation, self.limits)
 
     def policy(self, settings: Settings) -> LoadedPolicy:
         bounded = {key: min(value, LEVELS - 1) if key.startswith("forward") else value for key, value in settings.items()}
@@ -75,8 +78,12 @@ _LOCAL_START = {
     **{key: getattr(PricingRule, key) for key in ("target", "band", "fast_share")},
     **{key: _CENTRAL_START[key] for key in ("least", "specialise_from", "markup", "elasticity")},
 }
+_RIVALS_LIMITS = {"reserve": FALLBACK, "make_or_buy": False, "check_prices": False}
+"""Those that suit the rival best. What is tuned under them does as well under a default node's as what is tuned there."""
+_WITHOUT_TARGET = {key: getattr(TunedPricingRule, key) for key in _LOCAL_START}
 RULES = {
     "pricing_autoscaler": Rule("tuned_autoscaler", PricingAutoscaler, _CENTRAL_START, 26, rival=_CENTRAL_RIVAL),
     "tuned_pricing_rule": Rule("pricing_rule", TunedPricingRule, _LOCAL_START, 26),
+    "tuned_pricing_rule under a target": Rule("pricing_rule", TunedPricingRule, _WITHOUT_TARGET, 26, limits=_RIVALS_LIMITS),
     "specialist": Rule("specialist", specialist_with, SPECIALIST_SETTINGS, 16, "wwwserve", "wwwserve"),
 }

@@ -12,19 +12,19 @@ import numpy as np
 
 from benchmarks.measure import command_line
 from benchmarks.served.__main__ import CONTROL, MARKETS, SEED, SHIPPED
-from benchmarks.served.report import AS_TRAINED, FORMULA, ROUTER, SEAT, SLOW, TRAINED, WAVES, as_trained_tables, owner_table
+from benchmarks.served.report import AS_TRAINED, FORMULA, SEAT, SLOW, TRAINED, WAVES, WITHOUT_LIMITS, as_trained_tables, owner_table
 from benchmarks.study import cached, simulation_of
 from wwwserve import PolicyError, RunConfig, Simulation, configure, scenario
 from wwwserve.agents.evaluation.scoring import Seat, score
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.registry import advice_of, read_card
 from wwwserve.agents.training.markets.batches import windows_of
-from wwwserve.agents.training.reporting.advice import limits_for_rival, rival_with_best_limits
+from wwwserve.agents.training.reporting.advice import rival_with_best_limits
 from wwwserve.atomic_io import write_results
 from wwwserve.games import OPEN
-from wwwserve.reserve_model import FALLBACK, LEARNED
+from wwwserve.reserve_model import FALLBACK
 
-EPISODES, SLOW_EPISODES, WINDOWS = 512, 48, 8
+EPISODES, SLOW_EPISODES, WINDOWS = 512, 48, 16
 WINDOW_S = 3 * 3600.0
 
 
@@ -66,18 +66,22 @@ def limits_of(seat: Seat) -> str:
     return ", no ".join([limits, *(name for name, applies in lifted.items() if applies is False)])
 
 
-def cases(trained: list[Seat], rivals: list[Seat]) -> Iterator[tuple[str, Simulation, Seat, int]]:
+def best_rival(*, is_quick: bool) -> Seat:
+    """Return the rival with the limits that a training run chooses for it, on validation episodes."""
+    run = configure(RunConfig, ["eval_seeds=2"] if is_quick else [])
+    limits = cached(Path("runs/served/rival"), [run], lambda: dict(rival_with_best_limits(run).limits or {}))
+    return Seat(OPEN.rival, limits, OPEN.rival)
+
+
+def cases(trained: list[Seat], rival: Seat) -> Iterator[tuple[str, Simulation, Seat, int]]:
     """Yield the name of a market, its simulation, what is served there, and the number of episodes."""
-    waves, router = scenario("waves"), Seat(ROUTER, {"reserve": FALLBACK, "as_trained": True}, ROUTER)
-    plain = [
-        Seat(f"{one.policy}{quote}", {"reserve": reserve}, one.label + quote)
-        for one, (quote, reserve) in product([*trained, router], [("", FALLBACK), (FORMULA, FALLBACK), ("", LEARNED)])
-    ]
-    for seat in *trained, router, *rivals, *plain, SHIPPED, CONTROL, CONTROL.with_limits(reserve=FALLBACK):
+    waves = scenario("waves")
+    with_formula = [replace(one, policy=f"{one.policy}{FORMULA}", label=one.label + FORMULA) for one in trained]
+    for seat in *trained, *with_formula, rival, SHIPPED.with_policy("random", "random"), CONTROL:
         yield WAVES, simulation_of(waves, {}), seat, EPISODES
-    for name in "always_on", "local_only":
+    for name in WITHOUT_LIMITS:
         yield WAVES, simulation_of(waves, {"env.limits.target_attainment": None}), Seat(name, None, name), EPISODES
-    for market, seat in product(MARKETS, [*trained, CONTROL]):
+    for market, seat in product(MARKETS, [trained[0], CONTROL]):
         yield market.stem, in_windows(market), seat, WINDOWS
     for one in trained:
         for seat in one, Seat(one.policy, {"reserve": FALLBACK}, one.label):
@@ -100,7 +104,7 @@ def main() -> None:
         "trained", type=as_advised, nargs="+", metavar="FOLDER", help="the policies of `python train.py`, one by seed"
     )
     args = parser.parse_args()
-    run = configure(RunConfig, ["eval_seeds=2"] if args.quick else [])
+    rival = best_rival(is_quick=args.quick)
     rows = [
         {
             "market": market,
@@ -108,11 +112,10 @@ def main() -> None:
             "limits": limits_of(one),
             "scores": scores(simulation, one, 2 if args.quick else count),
         }
-        for market, simulation, one, count in cases(args.trained, limits_for_rival(run))
+        for market, simulation, one, count in cases(args.trained, rival)
     ]
-    owners = *args.trained, Seat(ROUTER, {"reserve": FALLBACK, "as_trained": True}, ROUTER), SHIPPED
-    rows += [owner_row(owner, 2 if args.quick else EPISODES) for owner in owners]
-    results = source()._asdict() | {"rows": rows, "rival": limits_of(rival_with_best_limits(run))}
+    rows += [owner_row(owner, 2 if args.quick else EPISODES) for owner in args.trained]
+    results = source()._asdict() | {"rows": rows, "rival": limits_of(rival)}
     if args.json:
         write_results(args.json, results)
     print(as_trained_tables(results), owner_table(results), sep="\n\n")

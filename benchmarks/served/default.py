@@ -5,8 +5,8 @@ from typing import Any
 
 from benchmarks.measure import command_line
 from benchmarks.served.__main__ import CONTROL, MARKETS, SHIPPED
-from benchmarks.served.as_trained import EPISODES, WINDOW_S, scores
-from benchmarks.served.default_report import EXPENSIVE_PEERS, TABLES
+from benchmarks.served.as_trained import EPISODES, WINDOW_S, WINDOWS, best_rival, scores
+from benchmarks.served.default_report import EXPENSIVE_PEERS, TABLES, UNTUNED
 from benchmarks.served.markups import EXPENSIVE
 from benchmarks.study import DAYS, DRAWN_MARKETS, HERE, UNCAPPED, simulation_of
 from wwwserve import Simulation, scenario
@@ -17,10 +17,12 @@ from wwwserve.agents.training.markets.batches import windows_of
 from wwwserve.atomic_io import write_results
 from wwwserve.games import OPEN
 
-OTHER_SEEDS = sorted(HERE.glob("served/trained/node_seed_*"))
+OTHER_SEEDS = [folder.relative_to(HERE.parent) for folder in sorted(HERE.glob("served/trained/node_seed_*"))]
 TRAINED = [SHIPPED, *(SHIPPED.with_policy(str(folder), SHIPPED.label) for folder in OTHER_SEEDS)]
 FORMER, RIVAL = (SHIPPED.with_policy(name, name) for name in (FORMER_OPEN_POLICY, OPEN.rival))
-WINDOWS, SAFETY_EPISODES, STRESS_WINDOWS, BATCH_ONLY_EPISODES = 16, 8, 4, 128
+UNTUNED_RIVAL = SHIPPED.with_policy("wwwserve.agents.baselines.autoscalers:TunedPricingRule", OPEN.rival)
+"""The rival with its settings for providers without a target."""
+SAFETY_EPISODES, STRESS_WINDOWS, BATCH_ONLY_EPISODES = 8, 4, 128
 GROUPS = {"15 recorded days": DAYS, "15 steep hours": sorted(DRAWN_MARKETS.glob("*.yaml"))}
 STRESSES: dict[str, dict[str, Any]] = {
     "credit for about an hour": {"market.initial_credit": 500},
@@ -63,6 +65,9 @@ def study(*, is_quick: bool) -> dict[str, Any]:
     stress["`waves` without urgent requests"] = {"waves": play(batch_only, pair, episodes(BATCH_ONLY_EPISODES))}
     return {
         "waves": play(waves, [*TRAINED, FORMER, RIVAL, CONTROL], episodes(EPISODES)),
+        "best rival": play(waves, [best_rival(is_quick=is_quick)], episodes(EPISODES)),
+        UNTUNED: play(waves, [UNTUNED_RIVAL], episodes(EPISODES)),
+        f"seat among {UNTUNED}": play(waves, [*TRAINED, FORMER], episodes(EPISODES), UNTUNED_RIVAL),
         "seat": play(waves, [*TRAINED, FORMER], episodes(EPISODES), RIVAL),
         "recorded": {
             market.stem: play(windows(market), [*TRAINED, FORMER, CONTROL], episodes(WINDOWS)) for market in MARKETS[first]

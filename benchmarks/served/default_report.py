@@ -10,6 +10,7 @@ from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY, OPEN_POLICY
 from wwwserve.games import OPEN
 
 EXPENSIVE_PEERS = "one owner among peers at the highest markup"
+UNTUNED = "untuned rivals"
 POLICIES = FORMER_OPEN_POLICY, OPEN_POLICY
 
 
@@ -22,8 +23,12 @@ def owner_gains(results: Found, policy: str) -> Array:
     return np.asarray(np.subtract(results["seat"][policy]["own_reward"], results["waves"][OPEN.rival]["own_reward"]))
 
 
-def leads(results: Found, policy: str) -> Array:
-    return _over(results["waves"], "welfare", policy, OPEN.rival)
+def gains_among_untuned(results: Found, policy: str) -> Array:
+    return _over(results[f"seat among {UNTUNED}"] | results[UNTUNED], "own_reward", policy, OPEN.rival)
+
+
+def leads(results: Found, policy: str, rivals_part: str = "waves") -> Array:
+    return _over(results["waves"] | results[rivals_part], "welfare", policy, OPEN.rival)
 
 
 def recorded_gains(results: Found, policy: str) -> Array:
@@ -41,7 +46,16 @@ def comparison_table(results: Found) -> str:
     worst = [f"{gains.mean(axis=(1, 2)).min():+.3f}" for gains in recorded]
     rows = [
         row(f"`waves`: one owner's gain among rivals, on {staying:.0f}", [owner_gains(results, one) for one in POLICIES], "+z,.0f"),
-        row("`waves`: the market's lead over the rival", [leads(results, one) for one in POLICIES], "+z,.0f"),
+        row("`waves`: lead over the rival under these limits", [leads(results, one) for one in POLICIES], "+z,.0f"),
+        row(
+            "`waves`: lead over the rival under its best limits", [leads(results, one, "best rival") for one in POLICIES], "+z,.0f"
+        ),
+        row(
+            "the owner's gain if the rival is tuned without limits",
+            [gains_among_untuned(results, one) for one in POLICIES],
+            "+z,.0f",
+        ),
+        row("the lead over that rival, under these limits", [leads(results, one, UNTUNED) for one in POLICIES], "+z,.0f"),
         row("recorded demand: gain over the constant, in rents", [np.hstack(list(gains)) for gains in recorded], "+z.3f"),
         ["the worst of those markets", *worst, " / ".join(f"{one:+.3f}" for one in recorded[-1].mean(axis=2).min(axis=0))],
     ]

@@ -10,7 +10,8 @@ from wwwserve.agents.policies.registry import NODE_POLICIES, OPEN_POLICY
 from wwwserve.games import OPEN
 from wwwserve.reserve_model import LEARNED
 
-CONTROL, TRAINED, ROUTER, FORMULA = "constant", "python train.py", "ppo_router", "+formula"
+CONTROL, TRAINED, FORMULA = "constant", "python train.py", "+formula"
+WITHOUT_LIMITS = "pricing_autoscaler", "hpa", "always_on", "paper", "local_only"
 AS_TRAINED, WAVES, SLOW, SEAT = "as trained", "waves", "slow", "seat"
 RIVALS = "rivals"
 
@@ -53,13 +54,12 @@ def served_table(results: Found) -> str:
     """Write the leaderboard's first table: each policy under the limits with which a node serves it."""
     in_seat = _rows_in(results, SEAT)
     labels = {
-        (ROUTER, AS_TRAINED): f"`{ROUTER}`",
         (TRAINED, AS_TRAINED): "`make train`",
+        (TRAINED + FORMULA, AS_TRAINED): "the same, without its learned quote",
         (OPEN.rival, results["rival"]): "the rival",
-        (OPEN_POLICY, LEARNED): f"`{OPEN_POLICY}`",
         (CONTROL, LEARNED): "the constant",
-        ("always_on", "none"): "`always_on`",
-        ("local_only", "none"): "`local_only`",
+        ("random", LEARNED): "`random`",
+        **{(name, "none"): f"`{name}`" for name in WITHOUT_LIMITS},
     }
     rows = []
     for (policy, limits), label in labels.items():
@@ -67,7 +67,9 @@ def served_table(results: Found) -> str:
         lead_in_welfare = "" if policy == OPEN.rival else lead_over_rival(results, policy, limits)
         gain = owner_gain(results, policy, limits) if (policy, limits) in in_seat else ""
         rows.append([label, "its best" if policy == OPEN.rival else limits, *means, lead_in_welfare, gain])
-    return markdown(["policy", "limits", "attainment", "GPU cost", "welfare", "lead over the rival", "owner's gain"], rows)
+    return markdown(
+        ["policy", "limits", "attainment", "GPU cost", "welfare", "lead over the rival under its best limits", "owner's gain"], rows
+    )
 
 
 def gain_by_leaving(results: Found, market: str, search: str) -> str:
@@ -86,7 +88,7 @@ def best_response_gains(results: Found, policy: str) -> tuple[Array, Array]:
 def leaving_table(results: Found) -> str:
     """The response that validation has chosen is bold."""
     rows, sentences = [], []
-    for market, row in results["markets"].items():
+    for market, row in sorted(results["markets"].items(), reverse=True, key=lambda item: item[0].partition(" seed=")[0]):
         gains = {search: gain_by_leaving(results, market, search) for search in ("constant", "rule", "ppo", "continued")}
         gains["constant"] += f" `{row['constant']['chosen'].removeprefix('constant:')}`"
         policy, _, seed = market.replace(TRAINED, "make train").partition(" seed=")
@@ -95,10 +97,12 @@ def leaving_table(results: Found) -> str:
         rows.append([label, f"{np.mean(row['reference']):,.0f}", *cells])
     for policy, label in (TRAINED, "make train"), (OPEN_POLICY, OPEN_POLICY):
         pooled, staying = best_response_gains(results, policy)
+        if len(pooled) < 2:
+            continue
         gain, percent = cell(mean_over_runs(pooled), "+z,.0f"), cell(mean_over_runs(100.0 * pooled / staying.mean()), "+z.1f")
         sentences.append(f"Over the seeds of `{label}`, the best response gains {gain}, or in percent {percent}.")
     searches = "best constant", "the rival, tuned for the seat", "PPO from scratch", "PPO from their policy"
-    return "\n".join([markdown(["all others", "staying earns", *searches], rows), "", *sentences])
+    return "\n".join([markdown(["all others", "staying earns", *searches], rows), "", *sentences]).rstrip()
 
 
 def _percent_over(values: Array, reference: Array) -> str:
@@ -173,11 +177,8 @@ def as_trained_tables(results: Found) -> str:
     def handed_over(scores: dict[str, Array]) -> str:
         return f"{scores['handed_over'].mean():.1%}"
 
-    inside, in_waves = [], _rows_in(results, WAVES)
-    for (policy, limits), own in in_waves.items():
-        plain = in_waves.get((policy + FORMULA, limits))
-        by_quote = _difference(own["welfare"], plain["welfare"]) if plain else ""
-        inside.append([f"`{policy}`", limits, *format_means(own), lead_over_rival(results, policy, limits), by_quote])
+    in_waves = _rows_in(results, WAVES)
+    by_quote = _difference(*(in_waves[policy, AS_TRAINED]["welfare"] for policy in (TRAINED, TRAINED + FORMULA)))
     outside, gains = [], []
     for market in dict.fromkeys(row["market"] for row in results["rows"] if row["market"] not in {WAVES, SLOW, SEAT}):
         own, constant = _rows_in(results, market).values()
@@ -190,11 +191,9 @@ def as_trained_tables(results: Found) -> str:
     by_seed = " / ".join(f"{one:,.0f}" for one in in_waves[TRAINED, AS_TRAINED]["welfare"].mean(axis=1))
     return "\n\n".join(
         [
-            markdown(
-                ["in `waves`", "limits", "attainment", "GPU cost", "welfare", "lead over the rival", "added by its quote"], inside
-            ),
-            f"The welfare of the first row by seed is {by_seed}. On engines that are 30% slower, it attains {slow}.",
-            markdown(["on recorded demand", "attainment", "GPU cost", "gain over the constant", "handed over"], outside),
+            f"In `waves`, the welfare of `make train` by seed is {by_seed}, of which {by_quote} is due to its learned quote.",
+            f"On engines that are 30% slower, it attains {slow}.",
+            markdown(["seed 0 on recorded demand", "attainment", "GPU cost", "gain over the constant", "handed over"], outside),
         ]
     )
 

@@ -1,15 +1,14 @@
-"""Who gains by leaving a market? It calls `wwwserve exploit` for the rival, trained policies and default nodes."""
+"""Who gains by leaving a market? It calls `wwwserve exploit`, and continues the results in the file of --json."""
 
+from functools import partial
 from typing import Any
 
 from benchmarks.measure import command_line
 from benchmarks.served import default
 from benchmarks.served.report import RIVALS, TRAINED, leaving_table
+from benchmarks.study import ResultFile
 from wwwserve import exploit
 from wwwserve.agents.exploit.responses import RESPONSES, STAYING
-from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.registry import FORMER_OPEN_POLICY
-from wwwserve.atomic_io import write_results
 from wwwserve.games import OPEN
 
 
@@ -24,14 +23,13 @@ def main() -> None:
     parser.add_argument("trained", nargs="+", metavar="FOLDER", help="the policies of `python train.py`, one by seed")
     args = parser.parse_args()
     effort = ["effort=0.0001"] if args.quick else []
-    markets = {RIVALS: leave(OPEN.rival, effort)}
-    markets |= {f"{TRAINED} seed={seed}": leave(folder, effort) for seed, folder in enumerate(args.trained)}
-    markets |= {f"{OPEN.policy} seed={seed}": leave(str(seat.policy), effort) for seed, seat in enumerate(default.TRAINED)}
-    markets[FORMER_OPEN_POLICY] = leave(FORMER_OPEN_POLICY, [f"env={OPEN.scenario}", f"market={OPEN.market}", *effort])
-    results = source()._asdict() | {"markets": markets}
-    if args.json:
-        write_results(args.json, results)
-    print(leaving_table(results))
+    policies = {RIVALS: OPEN.rival}
+    for seed, (node, trained) in enumerate(zip(default.TRAINED, args.trained, strict=False)):  # the shipped seeds come first
+        policies |= {f"{OPEN.policy} seed={seed}": str(node.policy), f"{TRAINED} seed={seed}": trained}
+    file = ResultFile(args.json)
+    for market, policy in policies.items():
+        file.update(("markets", market), [policy, effort], partial(leave, policy, effort))
+    print(leaving_table(file.current))
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ env:                      # the run is evaluated here, as a default node
   size_estimator: true
   limits: {target_attainment: 0.99, reserve: learned, make_or_buy: true, check_prices: true}
 drawn_markets:
-  scenario: nodes         # each episode draws one of its groups, and has its limits
+  scenario: pools         # each episode draws one of its groups, and has its limits
   reserve: learned        # or formula, or the folder of a trained one
   demand: bundled         # recorded days: bundled, one bundled recording, or your CSV file of counts
   env_share: 0.44         # of the markets, which are episodes of env among agents.league, with an unshaped reward

@@ -1,19 +1,19 @@
 format: 1
 name: ppo_waves
 reproduce: wwwserve train env=wwwserve agents=ppo name=ppo_waves
-commit: 3f5b4c014ffebef2f60ef568d8a1beb906c5ce54
+commit: 7e9f1229da195be5d2f14e5150321c411c012b8a
 dirty: false
-policy_sha256: d205325b06ebe1c7adbb1b9fad275c1ce87cfcf43aec2a55abe3eab45868a7ba
-training: {agent_steps: 11010048, quote_steps: 3027763, wall_s: 231.3}
-run: 2027-01-05_02-55-07_s0
-wandb: hfebhxk1
+policy_sha256: f7a779f10fb5e282da3ab410dc7ab0dc56382fcba53c0a9dd44037df8c750fcf
+training: {agent_steps: 11010048, quote_steps: 6055526, wall_s: 1492.5}
+run: 2027-01-08_18-49-51_s0
+wandb: rsq5xwg6
 seeds:
   train: 0
   evaluation: [4000000, 64]
 scores:
   wwwserve:
     slo_attainment:
-      ppo_waves: [0.984539, 0.980169, 0.988909]
+      ppo_waves: [0.984345, 0.979221, 0.989468]
       pricing_rule: [0.97415, 0.968289, 0.980011]
       tuned_autoscaler: [0.966794, 0.959614, 0.973974]
       merit_order: [0.967171, 0.95993, 0.974412]
@@ -28,7 +28,7 @@ scores:
       pricing_autoscaler: [0.970923, 0.965987, 0.975859]
       tuned_pricing_rule: [0.96851, 0.961366, 0.975654]
     latency_s_mean:
-      ppo_waves: [58.1604, 51.7297, 64.5912]
+      ppo_waves: [59.5322, 52.2946, 66.7698]
       pricing_rule: [66.2255, 59.2824, 73.1686]
       tuned_autoscaler: [65.7031, 58.6561, 72.7501]
       merit_order: [66.7898, 59.201, 74.3786]
@@ -43,7 +43,7 @@ scores:
       pricing_autoscaler: [59.5689, 53.1052, 66.0326]
       tuned_pricing_rule: [64.0363, 56.8176, 71.255]
     latency_s_p50:
-      ppo_waves: [28.1184, 26.0233, 30.2136]
+      ppo_waves: [27.9877, 25.733, 30.2425]
       pricing_rule: [28.9014, 26.8367, 30.966]
       tuned_autoscaler: [29.5022, 27.3806, 31.6239]
       merit_order: [29.2222, 26.9102, 31.5342]
@@ -58,7 +58,7 @@ scores:
       pricing_autoscaler: [28.7818, 27.1013, 30.4624]
       tuned_pricing_rule: [29.1002, 27.1228, 31.0775]
     latency_s_p95:
-      ppo_waves: [136.502, 119.978, 153.026]
+      ppo_waves: [141.005, 122.957, 159.052]
       pricing_rule: [173.105, 155.346, 190.864]
       tuned_autoscaler: [157.349, 141.417, 173.281]
       merit_order: [168.829, 150.62, 187.037]
@@ -73,7 +73,7 @@ scores:
       pricing_autoscaler: [138.547, 121.643, 155.452]
       tuned_pricing_rule: [156.554, 138.803, 174.305]
     ttft_s_mean:
-      ppo_waves: [9.61715, 6.95644, 12.2779]
+      ppo_waves: [10.4646, 7.36618, 13.563]
       pricing_rule: [13.1546, 9.50592, 16.8033]
       tuned_autoscaler: [14.2887, 10.0217, 18.5558]
       merit_order: [14.2405, 10.0974, 18.3836]
@@ -82,13 +82,13 @@ scores:
       idle_timeout: [8.87966, 6.42204, 11.3373]
       always_on: [10.8973, 7.45617, 14.3383]
       least_requests: [8.19069, 5.90819, 10.4732]
-      constant:4-1-4: [10.7716, 7.44233, 14.1008]
+      constant:4-1-4: [10.7716, 7.44234, 14.1008]
       paper: [9.73565, 6.4433, 13.028]
       random: [20.0447, 14.5573, 25.5321]
       pricing_autoscaler: [11.4773, 8.19999, 14.7546]
       tuned_pricing_rule: [13.0182, 9.37866, 16.6578]
     goodput_rps:
-      ppo_waves: [3.34664, 2.80407, 3.88921]
+      ppo_waves: [3.36469, 2.82879, 3.90059]
       pricing_rule: [3.3428, 2.81098, 3.87461]
       tuned_autoscaler: [3.29144, 2.7786, 3.80428]
       merit_order: [3.31981, 2.79945, 3.84018]
@@ -103,22 +103,22 @@ scores:
       pricing_autoscaler: [3.33157, 2.7992, 3.86393]
       tuned_pricing_rule: [3.31682, 2.78964, 3.844]
     delegated_share:
-      ppo_waves: [0.726753, 0.698505, 0.755001]
-      pricing_rule: [0.643911, 0.619906, 0.667916]
-      tuned_autoscaler: [0.735256, 0.714134, 0.756378]
-      merit_order: [0.614699, 0.591068, 0.638329]
-      hpa: [0.861289, 0.846994, 0.875585]
-      knative: [0.860814, 0.845697, 0.875931]
-      idle_timeout: [0.856992, 0.842426, 0.871559]
-      always_on: [0.531012, 0.51212, 0.549904]
-      least_requests: [0.859152, 0.844575, 0.873729]
-      constant:4-1-4: [0.481966, 0.464191, 0.499741]
-      paper: [0.0115799, 0.00277596, 0.0203838]
-      random: [0.510594, 0.482989, 0.538199]
-      pricing_autoscaler: [0.608589, 0.583844, 0.633335]
-      tuned_pricing_rule: [0.630249, 0.602831, 0.657667]
+      ppo_waves: [0.735861, 0.706484, 0.765239]
+      pricing_rule: [0.64924, 0.625392, 0.673088]
+      tuned_autoscaler: [0.740141, 0.719118, 0.761164]
+      merit_order: [0.619576, 0.596168, 0.642983]
+      hpa: [0.867289, 0.8533, 0.881278]
+      knative: [0.867342, 0.852637, 0.882048]
+      idle_timeout: [0.863143, 0.848652, 0.877635]
+      always_on: [0.535081, 0.515651, 0.554511]
+      least_requests: [0.865082, 0.850529, 0.879636]
+      constant:4-1-4: [0.485077, 0.467119, 0.503035]
+      paper: [0.0116579, 0.00284801, 0.0204678]
+      random: [0.514882, 0.487447, 0.542318]
+      pricing_autoscaler: [0.612889, 0.587968, 0.63781]
+      tuned_pricing_rule: [0.635157, 0.607726, 0.662589]
     unfinished_share:
-      ppo_waves: [0.0, 0.0, 1.68089e-07]
+      ppo_waves: [0.0, 0.0, 6.75184e-07]
       pricing_rule: [0.0, 0.0, 4.94101e-06]
       tuned_autoscaler: [0.0, 0.0, 3.08196e-05]
       merit_order: [0.0, 0.0, 3.55814e-06]
@@ -133,7 +133,7 @@ scores:
       pricing_autoscaler: [0.0, 0.0, 1.40335e-06]
       tuned_pricing_rule: [0.0, 0.0, 7.28224e-06]
     welfare:
-      ppo_waves: [4506.71, 3652.59, 5360.82]
+      ppo_waves: [4499.96, 3650.36, 5349.57]
       pricing_rule: [4081.48, 3206.61, 4956.34]
       tuned_autoscaler: [4383.91, 3560.32, 5207.5]
       merit_order: [4028.89, 3201.43, 4856.35]
@@ -148,7 +148,7 @@ scores:
       pricing_autoscaler: [4444.0, 3587.79, 5300.21]
       tuned_pricing_rule: [4333.57, 3470.82, 5196.33]
     latency_s_p99:
-      ppo_waves: [228.768, 113.573, 343.963]
+      ppo_waves: [260.49, 129.884, 391.096]
       pricing_rule: [379.09, 177.178, 581.002]
       tuned_autoscaler: [426.595, 189.319, 663.872]
       merit_order: [416.881, 171.31, 662.451]
@@ -169,7 +169,7 @@ scores:
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
     gpu_cost:
-      ppo_waves: [0.72348, 0.676306, 0.770653]
+      ppo_waves: [0.731354, 0.685786, 0.776922]
       pricing_rule: [0.785872, 0.746385, 0.82536]
       tuned_autoscaler: [0.687716, 0.636352, 0.739079]
       merit_order: [0.77942, 0.738433, 0.820408]
@@ -201,8 +201,8 @@ observation:
     kv_usage: [0.0, 1.0]
     batch_fill: [0.0, 1.0]
     queue: [0.0, 0.96]
-    wait: [0.0, 0.705]
-    completion: [0.27, 0.875]
+    wait: [0.0, 0.7]
+    completion: [0.27, 0.87]
     oldest: [0.0, 0.815]
     work_ahead: [0.0, 0.875]
     kv_forecast: [0.0, 0.93]
@@ -214,7 +214,7 @@ observation:
     load_fast: [0.0, 0.685]
     load_slow: [0.0, 0.59]
     prompt: [0.055, 0.13]
-    output: [0.55, 0.805]
+    output: [0.555, 0.805]
     slo: [0.26, 0.26]
     credit: [1.0, 1.0]
     stake_share: [0.025, 1.0]
@@ -222,15 +222,15 @@ observation:
     unbonding_of_wealth: [0.0, 0.005]
     duel_record: [0.5, 0.5]
     offer_success: [0.0, 1.0]
-    delegated_latency: [0.12, 0.54]
-    income: [0.0, 0.97]
+    delegated_latency: [0.12, 0.535]
+    income: [0.0, 0.965]
     spend: [0.0, 0.965]
     delegated_out: [0.0, 0.97]
     delegated_in: [0.0, 0.965]
     places_delegated_in: [0.0, 1.0]
     peers_alive: [0.0, 0.58]
-    peers_wait_mean: [0.0, 0.555]
-    peers_wait_min: [0.0, 0.04]
+    peers_wait_mean: [0.0, 0.56]
+    peers_wait_min: [0.0, 0.155]
     peers_wait_max: [0.0, 0.78]
     peers_accept: [0.0, 1.0]
     market_load: [0.0, 0.58]
@@ -244,12 +244,12 @@ observation:
     hosts_priority: [0.0, 1.0]
     keeps_priority: [0.0, 1.0]
     running_priority: [0.0, 0.755]
-    queue_priority: [0.0, 0.68]
+    queue_priority: [0.0, 0.69]
     completion_priority: [0.17, 0.835]
     load_priority: [0.0, 0.745]
     mix_priority: [0.0, 0.995]
     free_priority: [0.0, 0.97]
-    pace_priority: [0.185, 0.83]
+    pace_priority: [0.185, 0.825]
     room_priority: [0.29, 0.945]
     hosts_default: [0.0, 1.0]
     keeps_default: [0.0, 1.0]
@@ -258,18 +258,18 @@ observation:
     completion_default: [0.0, 0.0]
     load_default: [0.0, 0.0]
     mix_default: [0.0, 0.0]
-    free_default: [0.0, 0.96]
+    free_default: [0.0, 0.965]
     pace_default: [0.0, 0.0]
     room_default: [0.0, 0.0]
     hosts_flex: [0.0, 1.0]
     keeps_flex: [0.0, 1.0]
     running_flex: [0.0, 0.925]
-    queue_flex: [0.0, 0.95]
+    queue_flex: [0.0, 0.945]
     completion_flex: [0.025, 0.51]
     load_flex: [0.0, 0.86]
     mix_flex: [0.0, 1.0]
     free_flex: [0.0, 0.965]
-    pace_flex: [0.025, 0.48]
+    pace_flex: [0.025, 0.475]
     room_flex: [0.705, 0.995]
     committed: [0.0, 1.0]
     powered: [0.0, 1.0]
@@ -282,7 +282,7 @@ observation:
     request_cost: [0.125, 0.69]
     cost_rank: [0.0, 1.0]
     peers_withdrawn: [0.0, 0.69]
-    peers_usage: [0.0, 0.98]
+    peers_usage: [0.0, 0.985]
     load_alone: [0.0, 0.86]
     load_with: [0.0, 0.7]
     load_without: [0.0, 1.0]
@@ -295,11 +295,11 @@ observation:
     shared_prompt: [0.0, 0.0]
     markup: [0.23, 0.765]
     peers_markup: [0.0, 0.765]
-    cost_advantage: [0.305, 0.76]
-    margin: [0.0, 0.89]
-    purchases: [0.0, 0.865]
-    expected_margin: [0.0, 0.93]
-    own_demand_value: [0.0, 0.945]
+    cost_advantage: [0.3, 0.755]
+    margin: [0.0, 0.885]
+    purchases: [0.0, 0.86]
+    expected_margin: [0.0, 0.925]
+    own_demand_value: [0.0, 0.94]
     own_demand_risk: [0.0, 0.63]
     own_demand_share: [0.0, 0.69]
     sellers: [0.0, 1.0]
@@ -313,18 +313,18 @@ action:
     commit: [0.1, 0.2, 0.4, 0.7, 1.0]
     price: [0.6, 1.1, 2.0, 3.6, 6.5]
   interval_s: 20.0
-quote_weights: {miss_chance: 0.6204, other_misses: 1.1589, added_delay: -0.391, latency: -0.0882, own: 0.1603, credit: -0.344,
-  fill: 0.6713, waiting: 0.1267, kv_usage: 0.2676, size_by_speed: 0.4628, too_fast: 0.197, too_slow: 0.1002, patient_by_speed: 0.4598,
-  urgent_by_speed: -0.335, patient_by_fill: -0.1064, urgent_by_fill: 0.315, beside_urgent: -0.6617, beside_patient: 0.8784,
-  patient: -0.2673, urgent: -0.1377, size_beside_urgent: 0.0893, size_by_rank: -0.2859, market_load: -0.0417, at_risk: 0.4328,
-  tight: 0.2621, cached: -0.5393, priority_miss_sharpness: -0.1025, priority_miss_margin: -0.3003, priority_harm_sharpness: 0.2665,
-  priority_harm_margin: 0.2014, priority_decline_risk: 0.4246, priority_room: 0.0861, priority_room_by_fill: 0.5067, priority_room_by_slowness: 0.4707,
-  priority_room_by_cost: 0.238, priority_room_by_other_tiers: 0.3257, priority_room_if_own: 0.2176, priority_room_by_kv_usage: 0.2835,
+quote_weights: {miss_chance: 0.5209, other_misses: 0.8941, added_delay: 0.3921, latency: -0.1729, own: -0.5085, credit: -0.4672,
+  fill: 0.3133, waiting: -0.752, kv_usage: 0.4585, size_by_speed: -1.2011, too_fast: 0.3109, too_slow: 0.2921, patient_by_speed: 0.0533,
+  urgent_by_speed: 0.3355, patient_by_fill: 0.6177, urgent_by_fill: -0.0777, beside_urgent: 0.5227, beside_patient: 0.6252,
+  patient: 0.3986, urgent: -0.0217, size_beside_urgent: 0.039, size_by_rank: -0.8484, market_load: 0.2694, at_risk: -0.1281,
+  tight: -0.4723, cached: 0.1289, priority_miss_sharpness: 0.5887, priority_miss_margin: 0.2391, priority_harm_sharpness: 0.2256,
+  priority_harm_margin: 0.3645, priority_decline_risk: 0.7582, priority_room: -0.2544, priority_room_by_fill: 0.0416, priority_room_by_slowness: 1.1653,
+  priority_room_by_cost: 0.6019, priority_room_by_other_tiers: 0.8982, priority_room_if_own: -0.4116, priority_room_by_kv_usage: -0.0114,
   default_miss_sharpness: 0.0, default_miss_margin: 0.0, default_harm_sharpness: 0.0, default_harm_margin: 0.0, default_decline_risk: 0.0,
   default_room: 0.0, default_room_by_fill: 0.0, default_room_by_slowness: 0.0, default_room_by_cost: 0.0, default_room_by_other_tiers: 0.0,
-  default_room_if_own: 0.0, default_room_by_kv_usage: 0.0, flex_miss_sharpness: 0.5293, flex_miss_margin: -0.0107, flex_harm_sharpness: -0.8885,
-  flex_harm_margin: -0.3146, flex_decline_risk: 0.4589, flex_room: 0.082, flex_room_by_fill: -0.3593, flex_room_by_slowness: -0.258,
-  flex_room_by_cost: 0.8769, flex_room_by_other_tiers: -0.1384, flex_room_if_own: 0.0991, flex_room_by_kv_usage: 0.413}
+  default_room_if_own: 0.0, default_room_by_kv_usage: 0.0, flex_miss_sharpness: 0.6571, flex_miss_margin: -0.0355, flex_harm_sharpness: -0.7761,
+  flex_harm_margin: -0.1844, flex_decline_risk: -0.9166, flex_room: -0.5606, flex_room_by_fill: 0.2349, flex_room_by_slowness: -0.0812,
+  flex_room_by_cost: -0.0645, flex_room_by_other_tiers: -0.4624, flex_room_if_own: -0.0884, flex_room_by_kv_usage: -0.4518}
 config:
   env:
     name: wwwserve
@@ -346,9 +346,9 @@ config:
       asia: {europe: 0.09, america: 0.075, asia: 0.025}
     workloads:
       interactive: {lengths: reasoning, slo_s: 35.0, max_tokens: 2048, service_tier: priority, ttft_s: null, tpot_s: null,
-        sessions: null, weight: 1.0, sends_max_tokens: true}
+        sessions: null, weight: 1.0, sends_max_tokens: true, truncate: false}
       batch: {lengths: reasoning, slo_s: 300.0, max_tokens: 4096, service_tier: flex, ttft_s: null, tpot_s: null, sessions: null,
-        weight: 1.0, sends_max_tokens: true}
+        weight: 1.0, sends_max_tokens: true, truncate: false}
     providers:
     - count: 12
       profiles: [a100_qwen3_8b, a100_qwen3_4b, l40s_qwen3_4b, rtx6000ada_qwen3_4b, rtxpro6000_qwen3_8b, rtx4090_qwen3_4b,
@@ -392,7 +392,7 @@ config:
     superseded_by: null
     front_door: null
     draw: null
-    limits: {target_attainment: null, headroom: 1.1, min_running: 0, min_attainment: 0.8, all_on_s: 300.0, max_starts_per_hour: 6,
+    limits: {min_attainment: 0.8, all_on_s: 300.0, max_starts_per_hour: 6, target_attainment: null, headroom: 1.1, min_running: 0,
       learn_profile: true, admission: null, reject_set_back: false, reserve: formula, make_or_buy: null, as_trained: false,
       check_prices: null}
     engine_slowdown: 1.0
@@ -401,6 +401,7 @@ config:
     buyers: null
     recorded: null
     size_estimator: null
+    max_idle_s: null
   market: {initial_credit: 50000.0, initial_stake: 20.0, price_priority: 0.5, price_default: 0.5, price_flex: 0.5, price_per_ktoken: 0.0,
     judge_fee: 1.0, max_offers: 3, offer_timeout_s: 2.0, redispatch_interval_s: 1.0, gossip_s: 3.0, suspect_rounds: 2.0, gone_rounds: 2.0,
     duel_rate: 0.0, duel_timeout_s: 600.0, judges: 3, judge_tokens: 16, judge_temperature: 1.0, slash_per_mille: 100, min_stake: 0.0,
@@ -408,7 +409,7 @@ config:
     paper_offload: 0.8, paper_accept: 0.8, paper_queue: 0.2, central_usage_target: 0.6, dispatch_interval_s: 0.0, late_fee_per_mille: 100,
     give_up: 1, escrow: 1, duellists_judge: 0, min_judges: 1, most_losses: 0.7, engine_model: 2, quote_peers: 4, quote_timeout_s: 0.25,
     latency_cost: 0.1, elastic: 1, observation_version: 5, payment: asks, miss_price: 2.0, wait_for_start: 1, price_levels: null,
-    markup_s: 70.0}
+    markup_s: 70.0, standby: 1}
   seed: 0
   name: ppo_waves
   resume: null
@@ -463,6 +464,7 @@ config:
       opponent_fraction: 0.6
       self_play_prob: 0.5
       pool: [tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, cartel]
+      weights: null
       snapshots: 0
       snapshot_every: 200000
     node_limits: half
@@ -474,21 +476,21 @@ config:
     group: null
     tags: []
   mixture: []
-  quote_search: {share: 0.275, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: null}
+  quote_search: {share: 0.55, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: null}
   curve_seeds: 16
   sweep_metric: null
   table_episodes: 0
   drawn_markets: null
   finetune: null
 served:
-- {policy: this policy, reserve: fallback, attainment: 0.9487874172660221, gpu_cost: 0.7213143882769644, welfare: 4654.420173611042,
-  gain: 0.06387340527680047, gain_error: 0.03412116874896511}
-- {policy: this policy, reserve: learned, attainment: 0.949540318617127, gpu_cost: 0.7716591530672536, welfare: 4429.953020833256,
-  gain: 0.017162038530117874, gain_error: 0.03232396464051954}
-- {policy: ppo_provider_v4, reserve: learned, attainment: 0.9458608043257382, gpu_cost: 0.765218382309452, welfare: 4443.60520833326,
-  gain: 0.021254103136446843, gain_error: 0.016743411300494053}
-- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9475899448225258, gpu_cost: 0.8019273691859886, welfare: 4344.223993055482,
+- {policy: this policy, reserve: fallback, attainment: 0.9455319070710033, gpu_cost: 0.6606354981143395, welfare: 4920.122569444382,
+  gain: 0.103564515202696, gain_error: 0.02514877513242703}
+- {policy: this policy, reserve: learned, attainment: 0.9520622692693639, gpu_cost: 0.7518114658661436, welfare: 4631.136736111037,
+  gain: 0.04489195707408261, gain_error: 0.017736743036448576}
+- {policy: ppo_node, reserve: learned, attainment: 0.9485348053594685, gpu_cost: 0.7438663961423476, welfare: 4547.512812499934,
+  gain: 0.03484344999423867, gain_error: 0.022375471087728544}
+- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9470590322138639, gpu_cost: 0.7824496062456123, welfare: 4406.471805555486,
   gain: 0.0, gain_error: 0.0}
 advice: {policy: this policy, reserve: fallback, target_attainment: 0.99, reason: it has the highest welfare, make_or_buy: false,
-  make_or_buy_reason: 'among peers at the highest markup, one owner does not clearly lose without it (+28 ±41 of its reward,
+  make_or_buy_reason: 'among peers at the highest markup, one owner does not clearly lose without it (+2 ±5 of its reward,
     in 64 validation episodes)'}

@@ -10,9 +10,11 @@ from benchmarks.baselines.rules import RULES, Rule
 from benchmarks.owners.report import days_table
 from benchmarks.published import kept
 from wwwserve import RunConfig, configure, load
+from wwwserve.agents.baselines.autoscalers import UNDER_TARGET, TunedPricingRule
 from wwwserve.agents.benchmark.entries import play
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.exploit.search import evolve
+from wwwserve.market.observation import AT, PRICE_AT
 
 
 def test_search_finds_the_optimum_although_generations_have_different_episodes():
@@ -38,6 +40,18 @@ def test_settings_are_chosen_without_the_test_episodes(monkeypatch):
 @pytest.mark.parametrize("name", [CENTRAL_RULE, NODE_RULE])
 def test_named_rules_have_the_settings_that_the_search_chose(name):
     assert kept("simulator/baselines")["chosen"][name].items() <= asdict(load(name).policy).items()
+
+
+def test_the_rival_plays_the_settings_of_its_second_search_only_under_a_target():
+    rule = RULES[f"{NODE_RULE} under a target"]
+    assert kept("simulator/baselines")["chosen"][f"{NODE_RULE} under a target"] == UNDER_TARGET
+    under_target = TunedPricingRule(**UNDER_TARGET)
+    observations = np.random.default_rng(0).uniform(0.05, 0.95, (200, len(AT))).astype(np.float32)
+    observations[:100, PRICE_AT.own_demand_risk] = 0.0
+    rival, without_target = load(NODE_RULE).policy, TunedPricingRule(**rule.start)
+    for decide in "runs", "routing":
+        expected = [*getattr(under_target, decide)(observations[:100]), *getattr(without_target, decide)(observations[100:])]
+        assert np.array_equal(getattr(rival, decide)(observations), expected)
 
 
 @pytest.mark.long

@@ -20,7 +20,7 @@ Table = dict[str, dict[str, Any]]
 """By kind of training, the defaults by dotted key."""
 
 SHARE = "quote_search.share"
-MAX_SEARCH_STEPS = 3_025_000
+MAX_SEARCH_STEPS = 6_050_000
 """Agent-steps of the default quote search after a training among rivals, at most."""
 _TABLE = "by_kind"
 _HEADS, _NODE_LIMITS = "agents.heads", "agents.node_limits"

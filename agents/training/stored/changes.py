@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from wwwserve.agents.training.stored.former_settings import completed, plain
+from wwwserve.agents.training.stored.inputs import with_former_policies
 from wwwserve.agents.training.stored.readings import migrate_demand
 from wwwserve.agents.training.stored.relative_paths import relocated
 from wwwserve.agents.training.stored.run_state import SCENARIO_COPIES, WARM_START_COPY
@@ -33,7 +34,7 @@ def stored_settings(run: StoredRun) -> dict[str, Any]:
     settings = completed(run.settings)
     for group in sorted({"env", "market", "agents"} - settings.keys()):
         raise ConfigError(f"{run.config_file}: {group} is missing; restore the file, or start again without resume")
-    settings = relocated(settings, run)
+    settings = with_former_policies(relocated(settings, run), run)
     migrate_demand(settings, run)
     return completed(settings)
 

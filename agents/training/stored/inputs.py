@@ -10,7 +10,7 @@ import yaml
 
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.policies.registry import folder_of, suffix_of
+from wwwserve.agents.policies.registry import RETRAINED, folder_of, suffix_of
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.stored.former_settings import completed, plain
 from wwwserve.agents.training.stored.readings import former_scenario, reading_digests, scenario_digests
@@ -82,8 +82,20 @@ class Inputs:
                 warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
 
 
+def with_former_policies(settings: dict[str, Any], run: StoredRun) -> dict[str, Any]:
+    """Name the weights that a run has had, where a shipped policy has been trained again since."""
+    for key, name in _flatten(settings):
+        suffix = suffix_of(name) if name.startswith(tuple(RETRAINED)) else ""
+        former = RETRAINED.get(name.removesuffix(suffix))
+        if former and run.digests.get(key) == _content_digest(former + suffix) != _content_digest(name):
+            warn_once(f"{key}: {name} has been trained again; continuing with its former weights, {former}")
+            settings = with_value(settings, key, former + suffix)
+    return settings
+
+
 def with_copies(settings: dict[str, Any], stored: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     """Name the run's own copy of a warm start or further scenario that is gone, and of a shipped scenario that has changed."""
+    settings = with_former_policies(settings, StoredRun(folder))  # a command may have named one again
     start = settings["agents"].get("warm_start")
     if start and (folder / WARM_START_COPY).exists() and folder_of(str(start)) is None:
         warn_once(f"agents.warm_start: {start} does not exist; using the copy of the run's warm start in {folder}")

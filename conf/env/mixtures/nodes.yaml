@@ -1,5 +1,4 @@
-# The markets of preset=node, with all limits and the forecasts of a default node: those of reserve.yaml, and some with chats or
-# tight deadlines beside long batch answers
+# The markets of preset=node up to 0.18.0, which its stored runs name
 defaults: [reserve]
 name: nodes
 size_estimator: true

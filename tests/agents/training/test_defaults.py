@@ -63,7 +63,7 @@ def test_another_market_or_demand_selects_its_own_defaults():
     assert replace(replace(run, market=terms("quotes")), market=run.market) == run
 
 
-@pytest.mark.parametrize(("steps", "share"), [(60_000, 1), (6_050_000, 0.5), (11_000_000, 0.275)])
+@pytest.mark.parametrize(("steps", "share"), [(60_000, 1), (12_100_000, 0.5), (11_000_000, 0.55)])
 def test_the_search_among_rivals_has_a_limit_in_steps(steps, share):
     assert run_of(f"agents.steps={steps}").quote_search.share == share
 

@@ -1,11 +1,11 @@
 format: 1
 name: ppo_node
 reproduce: wwwserve train preset=node seed=1 tracking=none
-commit: d6d87ad325e119bba4c363a47fa4f0896c6d6a57
+commit: 2c4a979765d12c6f6e1410663e203db3c97d9114
 dirty: false
-policy_sha256: 3398ece431ed036aab9efd14bcc915a260a340a9b03e0a006ceab065042e1518
-training: {warm_start_steps: 38613811, agent_steps: 14031360, quote_steps: 2806272, wall_s: 1609.0}
-run: 2027-01-07_22-50-29_s1
+policy_sha256: 3eec29173c7c6b2e1d9c330b58d90d0f509c5f9f058f845ae721866dd52b0b32
+training: {warm_start_steps: 41641574, agent_steps: 14031360, quote_steps: 2806272, wall_s: 993.7}
+run: 2027-01-08_19-42-06_s1
 wandb: null
 seeds:
   train: 1
@@ -13,155 +13,155 @@ seeds:
 scores:
   waves:
     slo_attainment:
-      ppo_node: [0.982428, 0.974227, 0.990628]
-      pricing_rule: [0.977552, 0.959392, 0.995712]
-      tuned_autoscaler: [0.981987, 0.970433, 0.993541]
-      merit_order: [0.983448, 0.971387, 0.995509]
+      ppo_node: [0.980539, 0.971856, 0.989223]
+      pricing_rule: [0.984223, 0.972333, 0.996113]
+      tuned_autoscaler: [0.979779, 0.970076, 0.989481]
+      merit_order: [0.984126, 0.973309, 0.994943]
       hpa: [0.85989, 0.817391, 0.902388]
       knative: [0.841699, 0.800881, 0.882518]
       idle_timeout: [0.918694, 0.874881, 0.962506]
-      always_on: [0.98665, 0.974452, 0.998848]
+      always_on: [0.987303, 0.976151, 0.998455]
       least_requests: [0.898853, 0.848548, 0.949158]
-      constant:4-1-4: [0.987774, 0.97842, 0.997128]
+      constant:4-1-4: [0.987354, 0.978233, 0.996475]
       paper: [0.821774, 0.774408, 0.86914]
-      random: [0.970686, 0.955632, 0.98574]
-      pricing_autoscaler: [0.982038, 0.972194, 0.991882]
-      tuned_pricing_rule: [0.982598, 0.97373, 0.991467]
+      random: [0.972157, 0.955518, 0.988796]
+      pricing_autoscaler: [0.980432, 0.970362, 0.990501]
+      tuned_pricing_rule: [0.983078, 0.972501, 0.993655]
     latency_s_mean:
-      ppo_node: [53.8746, 46.7815, 60.9676]
-      pricing_rule: [59.5378, 52.0349, 67.0407]
-      tuned_autoscaler: [56.0604, 48.9776, 63.1432]
-      merit_order: [55.2641, 48.2747, 62.2535]
+      ppo_node: [53.2864, 46.0309, 60.542]
+      pricing_rule: [56.0257, 48.6761, 63.3753]
+      tuned_autoscaler: [56.8042, 49.507, 64.1015]
+      merit_order: [55.1475, 48.3291, 61.9659]
       hpa: [47.7844, 42.1214, 53.4474]
       knative: [48.9522, 43.4395, 54.4649]
       idle_timeout: [49.7396, 43.8342, 55.645]
-      always_on: [54.4176, 47.6854, 61.1498]
+      always_on: [54.4192, 47.805, 61.0334]
       least_requests: [45.5274, 39.3006, 51.7542]
-      constant:4-1-4: [52.6022, 45.2738, 59.9307]
+      constant:4-1-4: [52.5647, 45.1867, 59.9426]
       paper: [55.4024, 44.93, 65.8747]
-      random: [56.8346, 48.4253, 65.2438]
-      pricing_autoscaler: [51.5627, 43.9348, 59.1906]
-      tuned_pricing_rule: [55.5841, 48.0138, 63.1544]
+      random: [55.0857, 47.7025, 62.4688]
+      pricing_autoscaler: [51.6377, 44.2173, 59.058]
+      tuned_pricing_rule: [55.1617, 48.3045, 62.0189]
     latency_s_p50:
-      ppo_node: [27.2431, 25.0838, 29.4024]
-      pricing_rule: [28.2699, 25.4557, 31.0841]
-      tuned_autoscaler: [27.4928, 25.2907, 29.6949]
-      merit_order: [27.3902, 24.9489, 29.8315]
+      ppo_node: [27.4083, 25.1723, 29.6444]
+      pricing_rule: [27.1992, 24.7497, 29.6487]
+      tuned_autoscaler: [27.6878, 25.3695, 30.0061]
+      merit_order: [27.2801, 24.8523, 29.708]
       hpa: [33.4956, 30.9124, 36.0787]
       knative: [34.4646, 31.9858, 36.9434]
       idle_timeout: [32.0965, 28.8653, 35.3276]
-      always_on: [26.7337, 24.4608, 29.0066]
+      always_on: [26.5237, 24.4105, 28.637]
       least_requests: [31.609, 28.6782, 34.5399]
-      constant:4-1-4: [26.1656, 23.9734, 28.3577]
+      constant:4-1-4: [26.2307, 23.9976, 28.4637]
       paper: [35.7637, 32.1871, 39.3404]
-      random: [29.3674, 26.8893, 31.8455]
-      pricing_autoscaler: [27.198, 25.0019, 29.3941]
-      tuned_pricing_rule: [27.101, 24.6803, 29.5216]
+      random: [28.8474, 26.4137, 31.281]
+      pricing_autoscaler: [27.1644, 25.1171, 29.2117]
+      tuned_pricing_rule: [27.3055, 24.9296, 29.6814]
     latency_s_p95:
-      ppo_node: [121.081, 102.549, 139.613]
-      pricing_rule: [155.769, 132.679, 178.858]
-      tuned_autoscaler: [129.127, 110.2, 148.053]
-      merit_order: [126.498, 106.451, 146.546]
+      ppo_node: [116.859, 101.126, 132.592]
+      pricing_rule: [129.165, 110.006, 148.323]
+      tuned_autoscaler: [131.527, 113.198, 149.856]
+      merit_order: [125.979, 107.558, 144.401]
       hpa: [80.7904, 71.0596, 90.5213]
       knative: [82.2728, 72.7416, 91.8041]
       idle_timeout: [84.8614, 77.1004, 92.6224]
-      always_on: [122.383, 102.068, 142.698]
+      always_on: [122.459, 101.181, 143.736]
       least_requests: [77.1208, 65.8637, 88.3778]
-      constant:4-1-4: [117.328, 96.2692, 138.387]
+      constant:4-1-4: [116.87, 95.7916, 137.948]
       paper: [108.624, 91.5122, 125.735]
-      random: [141.846, 119.414, 164.277]
-      pricing_autoscaler: [110.894, 89.1234, 132.665]
-      tuned_pricing_rule: [132.65, 109.957, 155.342]
+      random: [126.21, 107.087, 145.332]
+      pricing_autoscaler: [110.625, 90.3969, 130.853]
+      tuned_pricing_rule: [124.906, 106.706, 143.105]
     ttft_s_mean:
-      ppo_node: [9.57771, 5.23131, 13.9241]
-      pricing_rule: [12.0357, 7.21628, 16.855]
-      tuned_autoscaler: [9.54728, 5.24984, 13.8447]
-      merit_order: [9.35314, 4.96683, 13.7394]
+      ppo_node: [9.90525, 5.7485, 14.062]
+      pricing_rule: [10.0326, 5.65647, 14.4087]
+      tuned_autoscaler: [10.2086, 5.62026, 14.7969]
+      merit_order: [9.73152, 5.68597, 13.7771]
       hpa: [8.44698, 4.99119, 11.9028]
       knative: [8.86554, 5.26358, 12.4675]
       idle_timeout: [8.97947, 5.25056, 12.7084]
-      always_on: [10.4103, 6.36814, 14.4525]
+      always_on: [10.4253, 6.53037, 14.3201]
       least_requests: [8.04951, 4.63583, 11.4632]
-      constant:4-1-4: [10.8635, 6.99464, 14.7323]
+      constant:4-1-4: [10.6664, 6.86223, 14.4705]
       paper: [10.2888, 3.6507, 16.927]
-      random: [11.9382, 7.93413, 15.9422]
-      pricing_autoscaler: [9.08131, 4.9287, 13.2339]
-      tuned_pricing_rule: [10.2328, 5.84426, 14.6213]
+      random: [11.2079, 6.90204, 15.5137]
+      pricing_autoscaler: [9.90827, 5.58924, 14.2273]
+      tuned_pricing_rule: [9.86663, 5.24912, 14.4841]
     goodput_rps:
-      ppo_node: [3.46748, 2.73361, 4.20135]
-      pricing_rule: [3.43296, 2.72763, 4.13829]
-      tuned_autoscaler: [3.47791, 2.77169, 4.18413]
-      merit_order: [3.46358, 2.74629, 4.18087]
+      ppo_node: [3.47957, 2.7658, 4.19334]
+      pricing_rule: [3.46146, 2.74432, 4.17861]
+      tuned_autoscaler: [3.46753, 2.75789, 4.17718]
+      merit_order: [3.46157, 2.74341, 4.17974]
       hpa: [3.08485, 2.52182, 3.64789]
       knative: [3.01216, 2.4741, 3.55021]
       idle_timeout: [3.21651, 2.61092, 3.82211]
-      always_on: [3.48477, 2.77434, 4.1952]
+      always_on: [3.49284, 2.77993, 4.20574]
       least_requests: [3.18827, 2.60911, 3.76743]
-      constant:4-1-4: [3.48711, 2.76487, 4.20935]
+      constant:4-1-4: [3.48296, 2.76101, 4.20491]
       paper: [2.9879, 2.48444, 3.49136]
-      random: [3.42787, 2.73986, 4.11587]
-      pricing_autoscaler: [3.47109, 2.75656, 4.18561]
-      tuned_pricing_rule: [3.47533, 2.75754, 4.19313]
+      random: [3.41579, 2.7239, 4.10768]
+      pricing_autoscaler: [3.46303, 2.75199, 4.17407]
+      tuned_pricing_rule: [3.4613, 2.75012, 4.17248]
     delegated_share:
-      ppo_node: [0.743683, 0.722465, 0.7649]
-      pricing_rule: [0.642505, 0.590542, 0.694468]
-      tuned_autoscaler: [0.733888, 0.698747, 0.769029]
-      merit_order: [0.710118, 0.67819, 0.742045]
-      hpa: [0.864658, 0.84847, 0.880845]
-      knative: [0.863874, 0.848295, 0.879452]
-      idle_timeout: [0.861271, 0.841141, 0.881401]
-      always_on: [0.672764, 0.646053, 0.699475]
-      least_requests: [0.864405, 0.849141, 0.879669]
-      constant:4-1-4: [0.643326, 0.622277, 0.664376]
-      paper: [0.0109435, 0.000115883, 0.0217711]
-      random: [0.777213, 0.746125, 0.8083]
-      pricing_autoscaler: [0.725167, 0.696688, 0.753647]
-      tuned_pricing_rule: [0.723075, 0.68792, 0.75823]
+      ppo_node: [0.75295, 0.726016, 0.779884]
+      pricing_rule: [0.729926, 0.697816, 0.762037]
+      tuned_autoscaler: [0.742322, 0.709741, 0.774903]
+      merit_order: [0.717349, 0.682997, 0.7517]
+      hpa: [0.871343, 0.8564, 0.886285]
+      knative: [0.869496, 0.854939, 0.884054]
+      idle_timeout: [0.867079, 0.847712, 0.886446]
+      always_on: [0.6753, 0.649777, 0.700823]
+      least_requests: [0.869369, 0.855201, 0.883537]
+      constant:4-1-4: [0.647265, 0.626643, 0.667887]
+      paper: [0.0109993, 0.000151056, 0.0218476]
+      random: [0.794682, 0.758721, 0.830643]
+      pricing_autoscaler: [0.725461, 0.69513, 0.755792]
+      tuned_pricing_rule: [0.728566, 0.695419, 0.761712]
     unfinished_share:
-      ppo_node: [0.0, 0.0, 5.20046e-07]
-      pricing_rule: [0.0, 0.0, 3.56805e-05]
-      tuned_autoscaler: [0.0, 0.0, 2.64378e-06]
-      merit_order: [0.0, 0.0, 1.30082e-05]
+      ppo_node: [0.0, 0.0, 1.25554e-05]
+      pricing_rule: [0.0, 0.0, 1.53141e-05]
+      tuned_autoscaler: [0.0, 0.0, 3.69542e-05]
+      merit_order: [0.0, 0.0, 2.08888e-05]
       hpa: [8.75888e-05, 0.0, 0.000211507]
       knative: [0.000136272, 0.0, 0.000324112]
       idle_timeout: [0.0, 0.0, 4.72733e-05]
-      always_on: [0.0, 0.0, 6.74698e-06]
+      always_on: [0.0, 0.0, 1.06682e-05]
       least_requests: [4.10446e-05, 0.0, 0.000173017]
-      constant:4-1-4: [0.0, 0.0, 7.14459e-06]
+      constant:4-1-4: [0.0, 0.0, 1.50846e-05]
       paper: [0.000395399, 0.0, 0.000793772]
-      random: [4.33817e-06, 0.0, 5.69543e-05]
-      pricing_autoscaler: [0.0, 0.0, 5.95705e-05]
-      tuned_pricing_rule: [0.0, 0.0, 0.0]
+      random: [0.0, 0.0, 2.88481e-05]
+      pricing_autoscaler: [0.0, 0.0, 2.61999e-05]
+      tuned_pricing_rule: [0.0, 0.0, 1.95339e-05]
     welfare:
-      ppo_node: [4449.67, 3075.92, 5823.42]
-      pricing_rule: [3680.43, 2446.9, 4913.97]
-      tuned_autoscaler: [4388.56, 3078.44, 5698.68]
-      merit_order: [3963.17, 2609.12, 5317.22]
+      ppo_node: [4290.7, 3012.24, 5569.16]
+      pricing_rule: [4088.76, 2732.52, 5445.0]
+      tuned_autoscaler: [4371.26, 3058.25, 5684.27]
+      merit_order: [3998.66, 2701.41, 5295.92]
       hpa: [2278.28, 1584.11, 2972.44]
       knative: [2241.09, 1598.45, 2883.73]
       idle_timeout: [2967.33, 2046.69, 3887.97]
-      always_on: [3188.59, 1750.36, 4626.82]
+      always_on: [3239.53, 1781.9, 4697.15]
       least_requests: [1502.44, 652.785, 2352.09]
-      constant:4-1-4: [3321.28, 1826.27, 4816.28]
+      constant:4-1-4: [3310.21, 1821.69, 4798.74]
       paper: [802.771, 242.492, 1363.05]
-      random: [3198.13, 1923.5, 4472.75]
-      pricing_autoscaler: [4271.15, 2921.78, 5620.52]
-      tuned_pricing_rule: [4311.1, 2956.41, 5665.79]
+      random: [3214.78, 1936.04, 4493.52]
+      pricing_autoscaler: [4236.93, 2936.83, 5537.03]
+      tuned_pricing_rule: [4373.06, 3081.47, 5664.64]
     latency_s_p99:
-      ppo_node: [213.193, -2.12113, 428.506]
-      pricing_rule: [330.531, 82.0491, 579.012]
-      tuned_autoscaler: [217.76, 6.00987, 429.509]
-      merit_order: [183.486, -22.2362, 389.208]
+      ppo_node: [208.959, -0.941315, 418.859]
+      pricing_rule: [213.533, 1.62987, 425.436]
+      tuned_autoscaler: [222.266, -15.8895, 460.421]
+      merit_order: [188.456, 35.6223, 341.289]
       hpa: [152.255, 20.2874, 284.222]
       knative: [138.618, 37.6624, 239.573]
       idle_timeout: [153.928, -4.17065, 312.027]
-      always_on: [203.857, -9.88131, 417.595]
+      always_on: [217.943, 69.1267, 366.76]
       least_requests: [129.214, 23.8534, 234.574]
-      constant:4-1-4: [192.07, -52.6961, 436.835]
+      constant:4-1-4: [193.318, -51.4547, 438.091]
       paper: [325.971, -37.7015, 689.644]
-      random: [278.56, 103.449, 453.671]
-      pricing_autoscaler: [195.758, 15.7746, 375.741]
-      tuned_pricing_rule: [228.312, 11.2013, 445.423]
+      random: [275.983, 21.8474, 530.118]
+      pricing_autoscaler: [190.209, 1.9901, 378.427]
+      tuned_pricing_rule: [214.253, -26.0048, 454.511]
     score: {ppo_node: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null, idle_timeout: null,
       always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
@@ -169,10 +169,10 @@ scores:
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
     gpu_cost:
-      ppo_node: [0.789297, 0.732389, 0.846205]
-      pricing_rule: [0.85925, 0.79069, 0.927809]
-      tuned_autoscaler: [0.785516, 0.725929, 0.845102]
-      merit_order: [0.859588, 0.795758, 0.923417]
+      ppo_node: [0.757592, 0.68886, 0.826324]
+      pricing_rule: [0.82195, 0.759586, 0.884313]
+      tuned_autoscaler: [0.769673, 0.705624, 0.833722]
+      merit_order: [0.843771, 0.788577, 0.898965]
       hpa: [0.773361, 0.704123, 0.842599]
       knative: [0.722964, 0.649556, 0.796372]
       idle_timeout: [0.757078, 0.684723, 0.829433]
@@ -180,9 +180,9 @@ scores:
       least_requests: [1.0, 1.0, 1.0]
       constant:4-1-4: [1.0, 1.0, 1.0]
       paper: [1.0, 1.0, 1.0]
-      random: [0.954756, 0.936352, 0.97316]
-      pricing_autoscaler: [0.804454, 0.737376, 0.871531]
-      tuned_pricing_rule: [0.804777, 0.739562, 0.869992]
+      random: [0.946439, 0.927799, 0.965078]
+      pricing_autoscaler: [0.790801, 0.726722, 0.85488]
+      tuned_pricing_rule: [0.771436, 0.704725, 0.838146]
 observation:
   version: 5
   names: [kv_usage, batch_fill, queue, wait, completion, oldest, work_ahead, kv_forecast, pace, prefill_rate, decode_step,
@@ -199,112 +199,112 @@ observation:
     own_demand_share, sellers, runway]
   ranges:
     kv_usage: [0.0, 1.0]
-    batch_fill: [0.0, 0.97]
-    queue: [0.0, 0.945]
-    wait: [0.0, 0.61]
-    completion: [0.005, 0.865]
-    oldest: [0.0, 0.72]
-    work_ahead: [0.0, 0.835]
+    batch_fill: [0.0, 0.885]
+    queue: [0.0, 0.93]
+    wait: [0.0, 0.595]
+    completion: [0.005, 0.855]
+    oldest: [0.0, 0.725]
+    work_ahead: [0.0, 0.82]
     kv_forecast: [0.0, 0.915]
-    pace: [0.175, 0.8]
-    prefill_rate: [0.25, 0.87]
-    decode_step: [0.175, 0.75]
-    kv_capacity: [0.15, 0.785]
-    capacity: [0.055, 0.92]
-    load_fast: [0.0, 0.66]
-    load_slow: [0.0, 0.56]
+    pace: [0.185, 0.795]
+    prefill_rate: [0.215, 0.875]
+    decode_step: [0.185, 0.77]
+    kv_capacity: [0.12, 0.785]
+    capacity: [0.065, 0.92]
+    load_fast: [0.0, 0.695]
+    load_slow: [0.0, 0.61]
     prompt: [0.055, 0.99]
     output: [0.02, 0.805]
-    slo: [0.08, 0.875]
-    credit: [0.96, 1.0]
+    slo: [0.08, 0.88]
+    credit: [0.745, 1.0]
     stake_share: [0.01, 1.0]
-    stake_of_wealth: [0.0, 0.035]
-    unbonding_of_wealth: [0.0, 0.02]
+    stake_of_wealth: [0.0, 0.205]
+    unbonding_of_wealth: [0.0, 0.115]
     duel_record: [0.5, 0.5]
     offer_success: [0.0, 1.0]
-    delegated_latency: [0.005, 0.5]
-    income: [0.0, 0.97]
-    spend: [0.0, 0.96]
+    delegated_latency: [0.005, 0.505]
+    income: [0.0, 0.95]
+    spend: [0.0, 0.945]
     delegated_out: [0.0, 0.965]
-    delegated_in: [0.0, 0.96]
+    delegated_in: [0.0, 0.955]
     places_delegated_in: [0.0, 1.0]
     peers_alive: [0.0, 0.62]
-    peers_wait_mean: [0.0, 0.74]
-    peers_wait_min: [0.0, 0.22]
-    peers_wait_max: [0.0, 0.91]
+    peers_wait_mean: [0.0, 0.815]
+    peers_wait_min: [0.0, 0.185]
+    peers_wait_max: [0.0, 0.935]
     peers_accept: [0.0, 1.0]
-    market_load: [0.0, 0.55]
-    capacity_rank: [0.035, 1.0]
+    market_load: [0.0, 0.605]
+    capacity_rank: [0.045, 1.0]
     faster: [0.0, 1.0]
     urgent_place: [0.0, 1.0]
-    news_age: [0.0, 0.445]
+    news_age: [0.0, 0.44]
     commit_now: [0.1, 1.0]
     decision_gap: [0.0, 0.95]
     online: [1.0, 1.0]
     hosts_priority: [0.0, 1.0]
     keeps_priority: [0.0, 1.0]
     running_priority: [0.0, 0.73]
-    queue_priority: [0.0, 0.465]
-    completion_priority: [0.0, 0.815]
-    load_priority: [0.0, 0.715]
+    queue_priority: [0.0, 0.5]
+    completion_priority: [0.0, 0.81]
+    load_priority: [0.0, 0.735]
     mix_priority: [0.0, 1.0]
-    free_priority: [0.0, 0.985]
-    pace_priority: [0.0, 0.82]
+    free_priority: [0.0, 0.975]
+    pace_priority: [0.0, 0.81]
     room_priority: [0.0, 0.995]
     hosts_default: [0.0, 1.0]
     keeps_default: [0.0, 1.0]
-    running_default: [0.0, 0.86]
-    queue_default: [0.0, 0.275]
-    completion_default: [0.0, 0.38]
-    load_default: [0.0, 0.795]
+    running_default: [0.0, 0.865]
+    queue_default: [0.0, 0.2]
+    completion_default: [0.0, 0.435]
+    load_default: [0.0, 0.875]
     mix_default: [0.0, 1.0]
-    free_default: [0.0, 0.985]
-    pace_default: [0.0, 0.39]
+    free_default: [0.0, 0.975]
+    pace_default: [0.0, 0.45]
     room_default: [0.0, 0.995]
     hosts_flex: [0.0, 1.0]
     keeps_flex: [0.0, 1.0]
-    running_flex: [0.0, 0.905]
-    queue_flex: [0.0, 0.92]
-    completion_flex: [0.0, 0.465]
-    load_flex: [0.0, 0.845]
+    running_flex: [0.0, 0.9]
+    queue_flex: [0.0, 0.875]
+    completion_flex: [0.0, 0.455]
+    load_flex: [0.0, 0.84]
     mix_flex: [0.0, 1.0]
-    free_flex: [0.0, 0.985]
-    pace_flex: [0.0, 0.47]
+    free_flex: [0.0, 0.975]
+    pace_flex: [0.0, 0.465]
     room_flex: [0.0, 0.995]
     committed: [0.0, 1.0]
     powered: [0.0, 1.0]
     starting: [0.0, 1.0]
     releasable: [1.0, 1.0]
     since_switch: [0.0, 0.99]
-    start_time: [0.235, 0.925]
-    start_over_slo: [0.03, 0.97]
-    miss_worth: [0.125, 0.985]
-    request_cost: [0.01, 0.89]
+    start_time: [0.235, 0.915]
+    start_over_slo: [0.035, 0.985]
+    miss_worth: [0.14, 0.995]
+    request_cost: [0.0, 0.79]
     cost_rank: [0.0, 1.0]
     peers_withdrawn: [0.0, 0.715]
     peers_usage: [0.0, 0.98]
-    load_alone: [0.0, 0.955]
-    load_with: [0.0, 0.725]
+    load_alone: [0.0, 0.935]
+    load_with: [0.0, 0.9]
     load_without: [0.0, 1.0]
     slow_load_without: [0.0, 1.0]
     load_cheaper: [0.0, 1.0]
     slow_load_cheaper: [0.0, 1.0]
     load_cheaper_committed: [0.0, 1.0]
     load_faster: [0.0, 1.0]
-    trend: [0.0, 0.715]
+    trend: [0.0, 0.74]
     shared_prompt: [0.0, 0.98]
-    markup: [0.23, 0.765]
-    peers_markup: [0.0, 0.765]
-    cost_advantage: [0.165, 0.835]
-    margin: [0.0, 0.88]
-    purchases: [0.0, 0.82]
-    expected_margin: [0.0, 0.91]
-    own_demand_value: [0.0, 0.925]
+    markup: [0.23, 0.5]
+    peers_markup: [0.0, 0.5]
+    cost_advantage: [0.165, 0.81]
+    margin: [0.0, 0.835]
+    purchases: [0.0, 0.795]
+    expected_margin: [0.0, 0.93]
+    own_demand_value: [0.0, 0.95]
     own_demand_risk: [0.0, 0.0]
-    own_demand_share: [0.0, 0.945]
+    own_demand_share: [0.0, 0.985]
     sellers: [1.0, 1.0]
     runway: [0.985, 1.0]
-    demand_variation: [0.145, 0.7]
+    demand_variation: [0.14, 0.74]
 action:
   version: 2
   levels:
@@ -313,18 +313,19 @@ action:
     commit: [0.1, 0.2, 0.4, 0.7, 1.0]
     price: [0.6, 1.1, 2.0, 3.6, 6.5]
   interval_s: 20.0
-quote_weights: {miss_chance: 0.4127, other_misses: 1.3996, added_delay: 0.223, latency: -0.1831, own: -0.1411, credit: -0.4904,
-  fill: 0.1575, waiting: 0.0917, kv_usage: -0.214, size_by_speed: -0.346, too_fast: 0.0826, too_slow: 0.1559, patient_by_speed: 0.3359,
-  urgent_by_speed: 0.1185, patient_by_fill: 0.7806, urgent_by_fill: 0.2587, beside_urgent: -0.1918, beside_patient: 0.2692,
-  patient: -0.1626, urgent: 0.0026, size_beside_urgent: -0.3603, size_by_rank: -0.6078, market_load: -0.3842, at_risk: 0.3147,
-  tight: 0.0008, cached: -0.7372, priority_miss_sharpness: 0.2696, priority_miss_margin: 0.3452, priority_harm_sharpness: 0.1519,
-  priority_harm_margin: 0.2344, priority_decline_risk: 0.7909, priority_room: 0.1938, priority_room_by_fill: 0.4564, priority_room_by_slowness: 0.7316,
-  priority_room_by_cost: 0.9706, priority_room_by_other_tiers: 0.7639, priority_room_if_own: 0.1258, priority_room_by_kv_usage: 0.2818,
-  default_miss_sharpness: 0.0, default_miss_margin: 0.0, default_harm_sharpness: 0.0, default_harm_margin: 0.0, default_decline_risk: 0.0,
-  default_room: 0.0, default_room_by_fill: 0.0, default_room_by_slowness: 0.0, default_room_by_cost: 0.0, default_room_by_other_tiers: 0.0,
-  default_room_if_own: 0.0, default_room_by_kv_usage: 0.0, flex_miss_sharpness: -0.3751, flex_miss_margin: 0.0232, flex_harm_sharpness: -0.8342,
-  flex_harm_margin: -0.1561, flex_decline_risk: 0.0118, flex_room: -0.1496, flex_room_by_fill: 0.206, flex_room_by_slowness: -0.6655,
-  flex_room_by_cost: -0.2027, flex_room_by_other_tiers: -0.1783, flex_room_if_own: -0.393, flex_room_by_kv_usage: 0.29}
+quote_weights: {miss_chance: 0.4255, other_misses: 1.5014, added_delay: 0.2037, latency: -0.1839, own: -0.1065, credit: -0.3759,
+  fill: -0.034, waiting: 0.1835, kv_usage: -0.178, size_by_speed: -0.2688, too_fast: -0.005, too_slow: 0.021, patient_by_speed: 0.4852,
+  urgent_by_speed: 0.0749, patient_by_fill: 0.7681, urgent_by_fill: 0.2994, beside_urgent: -0.0529, beside_patient: 0.3074,
+  patient: -0.3019, urgent: 0.0653, size_beside_urgent: -0.2866, size_by_rank: -0.5643, market_load: -0.4709, at_risk: 0.3375,
+  tight: 0.0473, cached: -0.6935, priority_miss_sharpness: 0.1979, priority_miss_margin: 0.4331, priority_harm_sharpness: 0.0935,
+  priority_harm_margin: 0.235, priority_decline_risk: 0.8472, priority_room: 0.2285, priority_room_by_fill: 0.7318, priority_room_by_slowness: 0.497,
+  priority_room_by_cost: 0.7862, priority_room_by_other_tiers: 0.6929, priority_room_if_own: -0.1656, priority_room_by_kv_usage: 0.365,
+  default_miss_sharpness: 0.063, default_miss_margin: -0.0213, default_harm_sharpness: -0.0666, default_harm_margin: 0.0373,
+  default_decline_risk: 0.0691, default_room: -0.1146, default_room_by_fill: 0.0122, default_room_by_slowness: 0.0655, default_room_by_cost: 0.1303,
+  default_room_by_other_tiers: -0.0191, default_room_if_own: 0.1442, default_room_by_kv_usage: -0.0814, flex_miss_sharpness: -0.3784,
+  flex_miss_margin: -0.1645, flex_harm_sharpness: -0.7161, flex_harm_margin: -0.0308, flex_decline_risk: -0.1236, flex_room: -0.25,
+  flex_room_by_fill: 0.0922, flex_room_by_slowness: -0.5695, flex_room_by_cost: -0.1704, flex_room_by_other_tiers: -0.2044,
+  flex_room_if_own: -0.5243, flex_room_by_kv_usage: 0.357}
 config:
   env:
     name: waves
@@ -409,7 +410,7 @@ config:
     paper_offload: 0.8, paper_accept: 0.8, paper_queue: 0.2, central_usage_target: 0.6, dispatch_interval_s: 0.0, late_fee_per_mille: 100,
     give_up: 1, escrow: 1, duellists_judge: 0, min_judges: 1, most_losses: 0.7, engine_model: 2, quote_peers: 4, quote_timeout_s: 0.25,
     latency_cost: 0.1, elastic: 1, observation_version: 5, payment: asks, miss_price: 2.0, wait_for_start: 1, price_levels: null,
-    markup_s: 70.0}
+    markup_s: 70.0, standby: 1}
   seed: 1
   name: ppo_node
   resume: null
@@ -464,6 +465,7 @@ config:
       opponent_fraction: 0.75
       self_play_prob: 0.5
       pool: [tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, cartel]
+      weights: null
       snapshots: 0
       snapshot_every: 200000
     node_limits: never
@@ -474,7 +476,7 @@ config:
   sweep_metric: null
   table_episodes: 0
   drawn_markets:
-    scenario: nodes
+    scenario: pools
     reserve: learned
     demand: bundled
     synthetic_share: 0.0
@@ -495,10 +497,10 @@ config:
     demand_format: null
   finetune: null
 served:
-- {policy: this policy, reserve: learned, attainment: 0.9288144035545377, gpu_cost: 0.8062973532026482, welfare: 3619.9307638888263,
-  gain: -0.011223079096958796, gain_error: 0.055016009600728916}
-- {policy: ppo_node, reserve: learned, attainment: 0.927207981137237, gpu_cost: 0.8131127998465022, welfare: 3556.7888194443785,
-  gain: -0.025374543491196624, gain_error: 0.04818474022782302}
-- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9318789951184903, gpu_cost: 0.8327014358568814, welfare: 3682.537430555488,
+- {policy: this policy, reserve: learned, attainment: 0.9329924454673708, gpu_cost: 0.7787185762176617, welfare: 3843.627986111047,
+  gain: 0.05389961080501743, gain_error: 0.03170106932404483}
+- {policy: ppo_node, reserve: learned, attainment: 0.9324529473339239, gpu_cost: 0.7746353667063899, welfare: 3814.1372916666046,
+  gain: 0.045692727844937, gain_error: 0.036566066373834846}
+- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9290506029823568, gpu_cost: 0.8218076905682135, welfare: 3655.4043749999337,
   gain: 0.0, gain_error: 0.0}
 advice: {policy: this policy, reserve: learned, target_attainment: 0.99, reason: it was trained under it}

@@ -1,19 +1,19 @@
 format: 1
-name: seed_1
-reproduce: wwwserve train env=wwwserve agents=ppo seed=1 name=seed_1
-commit: 0b2b600f5256c82e58217fccd1ddd3c2bb6ff3b7
+name: ppo_wwwserve
+reproduce: wwwserve train env=wwwserve agents=ppo seed=1 curve_seeds=0 tracking=none
+commit: 7e9f1229da195be5d2f14e5150321c411c012b8a
 dirty: false
-policy_sha256: b4deac7a76085bd04d63c3cb3600453fa6967a4a7bb15e6e35a3a53c898f2934
-training: {agent_steps: 11010048, quote_steps: 3027763, wall_s: 268.2}
-run: 2027-01-05_02-37-27_s1
-wandb: 4hzcsffz
+policy_sha256: 6e2e28039d07e184ea139eb3f6be4820a404d646145c89b3b7e661d7239688ab
+training: {agent_steps: 11010048, quote_steps: 6055526, wall_s: 1278.8}
+run: 2027-01-08_19-06-54_s1
+wandb: null
 seeds:
   train: 1
   evaluation: [4000000, 64]
 scores:
   wwwserve:
     slo_attainment:
-      seed_1: [0.978078, 0.96946, 0.986696]
+      ppo_wwwserve: [0.982008, 0.975443, 0.988574]
       pricing_rule: [0.97415, 0.968289, 0.980011]
       tuned_autoscaler: [0.966794, 0.959614, 0.973974]
       merit_order: [0.967171, 0.95993, 0.974412]
@@ -28,7 +28,7 @@ scores:
       pricing_autoscaler: [0.970923, 0.965987, 0.975859]
       tuned_pricing_rule: [0.96851, 0.961366, 0.975654]
     latency_s_mean:
-      seed_1: [59.3196, 52.6747, 65.9645]
+      ppo_wwwserve: [61.1344, 54.7353, 67.5335]
       pricing_rule: [66.2255, 59.2824, 73.1686]
       tuned_autoscaler: [65.7031, 58.6561, 72.7501]
       merit_order: [66.7898, 59.201, 74.3786]
@@ -43,7 +43,7 @@ scores:
       pricing_autoscaler: [59.5689, 53.1052, 66.0326]
       tuned_pricing_rule: [64.0363, 56.8176, 71.255]
     latency_s_p50:
-      seed_1: [28.2212, 25.5134, 30.9291]
+      ppo_wwwserve: [28.3017, 26.0209, 30.5826]
       pricing_rule: [28.9014, 26.8367, 30.966]
       tuned_autoscaler: [29.5022, 27.3806, 31.6239]
       merit_order: [29.2222, 26.9102, 31.5342]
@@ -58,7 +58,7 @@ scores:
       pricing_autoscaler: [28.7818, 27.1013, 30.4624]
       tuned_pricing_rule: [29.1002, 27.1228, 31.0775]
     latency_s_p95:
-      seed_1: [140.352, 122.304, 158.401]
+      ppo_wwwserve: [146.984, 129.707, 164.261]
       pricing_rule: [173.105, 155.346, 190.864]
       tuned_autoscaler: [157.349, 141.417, 173.281]
       merit_order: [168.829, 150.62, 187.037]
@@ -73,7 +73,7 @@ scores:
       pricing_autoscaler: [138.547, 121.643, 155.452]
       tuned_pricing_rule: [156.554, 138.803, 174.305]
     ttft_s_mean:
-      seed_1: [10.2419, 7.27572, 13.208]
+      ppo_wwwserve: [10.8157, 8.00597, 13.6254]
       pricing_rule: [13.1546, 9.50592, 16.8033]
       tuned_autoscaler: [14.2887, 10.0217, 18.5558]
       merit_order: [14.2405, 10.0974, 18.3836]
@@ -82,13 +82,13 @@ scores:
       idle_timeout: [8.87966, 6.42204, 11.3373]
       always_on: [10.8973, 7.45617, 14.3383]
       least_requests: [8.19069, 5.90819, 10.4732]
-      constant:4-1-4: [10.7716, 7.44233, 14.1008]
+      constant:4-1-4: [10.7716, 7.44234, 14.1008]
       paper: [9.73565, 6.4433, 13.028]
       random: [20.0447, 14.5573, 25.5321]
       pricing_autoscaler: [11.4773, 8.19999, 14.7546]
       tuned_pricing_rule: [13.0182, 9.37866, 16.6578]
     goodput_rps:
-      seed_1: [3.31482, 2.78603, 3.8436]
+      ppo_wwwserve: [3.32524, 2.78476, 3.86573]
       pricing_rule: [3.3428, 2.81098, 3.87461]
       tuned_autoscaler: [3.29144, 2.7786, 3.80428]
       merit_order: [3.31981, 2.79945, 3.84018]
@@ -103,22 +103,22 @@ scores:
       pricing_autoscaler: [3.33157, 2.7992, 3.86393]
       tuned_pricing_rule: [3.31682, 2.78964, 3.844]
     delegated_share:
-      seed_1: [0.747757, 0.719752, 0.775761]
-      pricing_rule: [0.643911, 0.619906, 0.667916]
-      tuned_autoscaler: [0.735256, 0.714134, 0.756378]
-      merit_order: [0.614699, 0.591068, 0.638329]
-      hpa: [0.861289, 0.846994, 0.875585]
-      knative: [0.860814, 0.845697, 0.875931]
-      idle_timeout: [0.856992, 0.842426, 0.871559]
-      always_on: [0.531012, 0.51212, 0.549904]
-      least_requests: [0.859152, 0.844575, 0.873729]
-      constant:4-1-4: [0.481966, 0.464191, 0.499741]
-      paper: [0.0115799, 0.00277596, 0.0203838]
-      random: [0.510594, 0.482989, 0.538199]
-      pricing_autoscaler: [0.608589, 0.583844, 0.633335]
-      tuned_pricing_rule: [0.630249, 0.602831, 0.657667]
+      ppo_wwwserve: [0.742094, 0.715064, 0.769125]
+      pricing_rule: [0.64924, 0.625392, 0.673088]
+      tuned_autoscaler: [0.740141, 0.719118, 0.761164]
+      merit_order: [0.619576, 0.596168, 0.642983]
+      hpa: [0.867289, 0.8533, 0.881278]
+      knative: [0.867342, 0.852637, 0.882048]
+      idle_timeout: [0.863143, 0.848652, 0.877635]
+      always_on: [0.535081, 0.515651, 0.554511]
+      least_requests: [0.865082, 0.850529, 0.879636]
+      constant:4-1-4: [0.485077, 0.467119, 0.503035]
+      paper: [0.0116579, 0.00284801, 0.0204678]
+      random: [0.514882, 0.487447, 0.542318]
+      pricing_autoscaler: [0.612889, 0.587968, 0.63781]
+      tuned_pricing_rule: [0.635157, 0.607726, 0.662589]
     unfinished_share:
-      seed_1: [0.0, 0.0, 0.0]
+      ppo_wwwserve: [0.0, 0.0, 0.0]
       pricing_rule: [0.0, 0.0, 4.94101e-06]
       tuned_autoscaler: [0.0, 0.0, 3.08196e-05]
       merit_order: [0.0, 0.0, 3.55814e-06]
@@ -133,7 +133,7 @@ scores:
       pricing_autoscaler: [0.0, 0.0, 1.40335e-06]
       tuned_pricing_rule: [0.0, 0.0, 7.28224e-06]
     welfare:
-      seed_1: [4356.42, 3556.84, 5156.0]
+      ppo_wwwserve: [4457.47, 3613.99, 5300.95]
       pricing_rule: [4081.48, 3206.61, 4956.34]
       tuned_autoscaler: [4383.91, 3560.32, 5207.5]
       merit_order: [4028.89, 3201.43, 4856.35]
@@ -148,7 +148,7 @@ scores:
       pricing_autoscaler: [4444.0, 3587.79, 5300.21]
       tuned_pricing_rule: [4333.57, 3470.82, 5196.33]
     latency_s_p99:
-      seed_1: [275.916, 128.441, 423.391]
+      ppo_wwwserve: [283.566, 157.179, 409.954]
       pricing_rule: [379.09, 177.178, 581.002]
       tuned_autoscaler: [426.595, 189.319, 663.872]
       merit_order: [416.881, 171.31, 662.451]
@@ -162,14 +162,14 @@ scores:
       random: [583.706, 317.338, 850.074]
       pricing_autoscaler: [259.635, 121.093, 398.177]
       tuned_pricing_rule: [364.837, 166.807, 562.867]
-    score: {seed_1: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null, idle_timeout: null,
+    score: {ppo_wwwserve: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null, idle_timeout: null,
       always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
-    price_of_anarchy: {seed_1: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
+    price_of_anarchy: {ppo_wwwserve: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null, pricing_autoscaler: null,
       tuned_pricing_rule: null}
     gpu_cost:
-      seed_1: [0.719458, 0.673613, 0.765303]
+      ppo_wwwserve: [0.693103, 0.646485, 0.739721]
       pricing_rule: [0.785872, 0.746385, 0.82536]
       tuned_autoscaler: [0.687716, 0.636352, 0.739079]
       merit_order: [0.77942, 0.738433, 0.820408]
@@ -200,13 +200,13 @@ observation:
   ranges:
     kv_usage: [0.0, 1.0]
     batch_fill: [0.0, 1.0]
-    queue: [0.0, 0.955]
-    wait: [0.0, 0.695]
+    queue: [0.0, 0.95]
+    wait: [0.0, 0.685]
     completion: [0.27, 0.87]
     oldest: [0.0, 0.8]
-    work_ahead: [0.0, 0.86]
+    work_ahead: [0.0, 0.855]
     kv_forecast: [0.0, 0.93]
-    pace: [0.245, 0.805]
+    pace: [0.245, 0.8]
     prefill_rate: [0.41, 0.765]
     decode_step: [0.24, 0.395]
     kv_capacity: [0.315, 0.715]
@@ -214,36 +214,36 @@ observation:
     load_fast: [0.0, 0.68]
     load_slow: [0.0, 0.58]
     prompt: [0.055, 0.13]
-    output: [0.55, 0.805]
+    output: [0.555, 0.805]
     slo: [0.26, 0.26]
     credit: [1.0, 1.0]
-    stake_share: [0.03, 1.0]
+    stake_share: [0.025, 1.0]
     stake_of_wealth: [0.0, 0.005]
     unbonding_of_wealth: [0.0, 0.005]
     duel_record: [0.5, 0.5]
     offer_success: [0.0, 1.0]
-    delegated_latency: [0.125, 0.515]
+    delegated_latency: [0.125, 0.51]
     income: [0.0, 0.97]
-    spend: [0.0, 0.97]
+    spend: [0.0, 0.965]
     delegated_out: [0.0, 0.97]
     delegated_in: [0.0, 0.965]
     places_delegated_in: [0.0, 1.0]
     peers_alive: [0.0, 0.58]
-    peers_wait_mean: [0.0, 0.545]
-    peers_wait_min: [0.0, 0.03]
+    peers_wait_mean: [0.0, 0.565]
+    peers_wait_min: [0.0, 0.135]
     peers_wait_max: [0.0, 0.77]
     peers_accept: [0.0, 1.0]
-    market_load: [0.0, 0.56]
+    market_load: [0.0, 0.57]
     capacity_rank: [0.28, 1.0]
     faster: [0.0, 1.0]
-    urgent_place: [0.015, 0.995]
+    urgent_place: [0.01, 0.995]
     news_age: [0.0, 0.455]
     commit_now: [0.1, 1.0]
     decision_gap: [0.0, 0.95]
     online: [1.0, 1.0]
     hosts_priority: [0.0, 1.0]
     keeps_priority: [0.0, 1.0]
-    running_priority: [0.0, 0.755]
+    running_priority: [0.0, 0.76]
     queue_priority: [0.0, 0.665]
     completion_priority: [0.17, 0.83]
     load_priority: [0.0, 0.75]
@@ -258,18 +258,18 @@ observation:
     completion_default: [0.0, 0.0]
     load_default: [0.0, 0.0]
     mix_default: [0.0, 0.0]
-    free_default: [0.0, 0.955]
+    free_default: [0.0, 0.965]
     pace_default: [0.0, 0.0]
     room_default: [0.0, 0.0]
     hosts_flex: [0.0, 1.0]
     keeps_flex: [0.0, 1.0]
     running_flex: [0.0, 0.92]
-    queue_flex: [0.0, 0.93]
-    completion_flex: [0.025, 0.49]
+    queue_flex: [0.0, 0.925]
+    completion_flex: [0.025, 0.485]
     load_flex: [0.0, 0.855]
     mix_flex: [0.0, 0.995]
     free_flex: [0.0, 0.965]
-    pace_flex: [0.025, 0.48]
+    pace_flex: [0.025, 0.47]
     room_flex: [0.705, 0.995]
     committed: [0.0, 1.0]
     powered: [0.0, 1.0]
@@ -283,8 +283,8 @@ observation:
     cost_rank: [0.0, 1.0]
     peers_withdrawn: [0.0, 0.69]
     peers_usage: [0.0, 0.97]
-    load_alone: [0.0, 0.855]
-    load_with: [0.0, 0.68]
+    load_alone: [0.0, 0.86]
+    load_with: [0.0, 0.685]
     load_without: [0.0, 1.0]
     slow_load_without: [0.0, 1.0]
     load_cheaper: [0.0, 1.0]
@@ -296,10 +296,10 @@ observation:
     markup: [0.23, 0.765]
     peers_markup: [0.0, 0.765]
     cost_advantage: [0.305, 0.76]
-    margin: [0.0, 0.89]
-    purchases: [0.0, 0.865]
-    expected_margin: [0.0, 0.93]
-    own_demand_value: [0.0, 0.945]
+    margin: [0.0, 0.88]
+    purchases: [0.0, 0.85]
+    expected_margin: [0.0, 0.925]
+    own_demand_value: [0.0, 0.94]
     own_demand_risk: [0.0, 0.63]
     own_demand_share: [0.0, 0.685]
     sellers: [0.0, 1.0]
@@ -313,18 +313,18 @@ action:
     commit: [0.1, 0.2, 0.4, 0.7, 1.0]
     price: [0.6, 1.1, 2.0, 3.6, 6.5]
   interval_s: 20.0
-quote_weights: {miss_chance: 0.3757, other_misses: 0.8988, added_delay: 0.1791, latency: 0.2185, own: 0.3204, credit: 0.2136,
-  fill: 0.4829, waiting: -0.4464, kv_usage: -0.1858, size_by_speed: -0.7637, too_fast: -0.413, too_slow: 0.1219, patient_by_speed: -0.1528,
-  urgent_by_speed: 0.965, patient_by_fill: -0.1461, urgent_by_fill: 0.0003, beside_urgent: 0.6963, beside_patient: 0.6962,
-  patient: -0.5115, urgent: -0.4291, size_beside_urgent: -0.5743, size_by_rank: 0.0252, market_load: -0.392, at_risk: 0.7457,
-  tight: 0.1351, cached: 0.007, priority_miss_sharpness: 0.1195, priority_miss_margin: 0.1148, priority_harm_sharpness: 0.3074,
-  priority_harm_margin: 0.1999, priority_decline_risk: 0.7801, priority_room: 0.0796, priority_room_by_fill: 0.0656, priority_room_by_slowness: 0.6359,
-  priority_room_by_cost: 0.2622, priority_room_by_other_tiers: -0.0533, priority_room_if_own: 0.2985, priority_room_by_kv_usage: 0.0995,
+quote_weights: {miss_chance: -0.0663, other_misses: 1.0901, added_delay: 0.1058, latency: 0.0286, own: -0.8246, credit: -0.9655,
+  fill: 0.6307, waiting: -0.2002, kv_usage: 0.1941, size_by_speed: -0.1789, too_fast: -0.0058, too_slow: 0.3236, patient_by_speed: 0.2387,
+  urgent_by_speed: -0.0575, patient_by_fill: -0.4102, urgent_by_fill: -0.0774, beside_urgent: 0.4113, beside_patient: 0.5279,
+  patient: -0.7689, urgent: -0.4317, size_beside_urgent: 0.0477, size_by_rank: -0.1646, market_load: -0.086, at_risk: 1.0544,
+  tight: -0.3506, cached: -0.5183, priority_miss_sharpness: 0.9634, priority_miss_margin: 0.057, priority_harm_sharpness: 0.0159,
+  priority_harm_margin: 0.28, priority_decline_risk: 0.6045, priority_room: 0.2792, priority_room_by_fill: 0.145, priority_room_by_slowness: 0.5375,
+  priority_room_by_cost: 0.6463, priority_room_by_other_tiers: 0.3146, priority_room_if_own: 0.3258, priority_room_by_kv_usage: -0.6208,
   default_miss_sharpness: 0.0, default_miss_margin: 0.0, default_harm_sharpness: 0.0, default_harm_margin: 0.0, default_decline_risk: 0.0,
   default_room: 0.0, default_room_by_fill: 0.0, default_room_by_slowness: 0.0, default_room_by_cost: 0.0, default_room_by_other_tiers: 0.0,
-  default_room_if_own: 0.0, default_room_by_kv_usage: 0.0, flex_miss_sharpness: -0.3147, flex_miss_margin: 0.3911, flex_harm_sharpness: -0.3844,
-  flex_harm_margin: 0.1163, flex_decline_risk: 0.0778, flex_room: -0.2683, flex_room_by_fill: -0.7284, flex_room_by_slowness: 0.1786,
-  flex_room_by_cost: -0.1139, flex_room_by_other_tiers: -0.07, flex_room_if_own: 0.302, flex_room_by_kv_usage: 0.3232}
+  default_room_if_own: 0.0, default_room_by_kv_usage: 0.0, flex_miss_sharpness: -0.4116, flex_miss_margin: 0.3062, flex_harm_sharpness: -0.4775,
+  flex_harm_margin: -0.1378, flex_decline_risk: -0.1894, flex_room: -0.1838, flex_room_by_fill: -0.7944, flex_room_by_slowness: 0.1738,
+  flex_room_by_cost: 0.1011, flex_room_by_other_tiers: -0.4844, flex_room_if_own: -0.0116, flex_room_by_kv_usage: 0.6096}
 config:
   env:
     name: wwwserve
@@ -346,9 +346,9 @@ config:
       asia: {europe: 0.09, america: 0.075, asia: 0.025}
     workloads:
       interactive: {lengths: reasoning, slo_s: 35.0, max_tokens: 2048, service_tier: priority, ttft_s: null, tpot_s: null,
-        sessions: null, weight: 1.0, sends_max_tokens: true}
+        sessions: null, weight: 1.0, sends_max_tokens: true, truncate: false}
       batch: {lengths: reasoning, slo_s: 300.0, max_tokens: 4096, service_tier: flex, ttft_s: null, tpot_s: null, sessions: null,
-        weight: 1.0, sends_max_tokens: true}
+        weight: 1.0, sends_max_tokens: true, truncate: false}
     providers:
     - count: 12
       profiles: [a100_qwen3_8b, a100_qwen3_4b, l40s_qwen3_4b, rtx6000ada_qwen3_4b, rtxpro6000_qwen3_8b, rtx4090_qwen3_4b,
@@ -392,7 +392,7 @@ config:
     superseded_by: null
     front_door: null
     draw: null
-    limits: {target_attainment: null, headroom: 1.1, min_running: 0, min_attainment: 0.8, all_on_s: 300.0, max_starts_per_hour: 6,
+    limits: {min_attainment: 0.8, all_on_s: 300.0, max_starts_per_hour: 6, target_attainment: null, headroom: 1.1, min_running: 0,
       learn_profile: true, admission: null, reject_set_back: false, reserve: formula, make_or_buy: null, as_trained: false,
       check_prices: null}
     engine_slowdown: 1.0
@@ -401,6 +401,7 @@ config:
     buyers: null
     recorded: null
     size_estimator: null
+    max_idle_s: null
   market: {initial_credit: 50000.0, initial_stake: 20.0, price_priority: 0.5, price_default: 0.5, price_flex: 0.5, price_per_ktoken: 0.0,
     judge_fee: 1.0, max_offers: 3, offer_timeout_s: 2.0, redispatch_interval_s: 1.0, gossip_s: 3.0, suspect_rounds: 2.0, gone_rounds: 2.0,
     duel_rate: 0.0, duel_timeout_s: 600.0, judges: 3, judge_tokens: 16, judge_temperature: 1.0, slash_per_mille: 100, min_stake: 0.0,
@@ -408,9 +409,9 @@ config:
     paper_offload: 0.8, paper_accept: 0.8, paper_queue: 0.2, central_usage_target: 0.6, dispatch_interval_s: 0.0, late_fee_per_mille: 100,
     give_up: 1, escrow: 1, duellists_judge: 0, min_judges: 1, most_losses: 0.7, engine_model: 2, quote_peers: 4, quote_timeout_s: 0.25,
     latency_cost: 0.1, elastic: 1, observation_version: 5, payment: asks, miss_price: 2.0, wait_for_start: 1, price_levels: null,
-    markup_s: 70.0}
+    markup_s: 70.0, standby: 1}
   seed: 1
-  name: seed_1
+  name: null
   resume: null
   output: null
   eval_seeds: 64
@@ -463,32 +464,27 @@ config:
       opponent_fraction: 0.6
       self_play_prob: 0.5
       pool: [tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, tuned_pricing_rule, cartel]
+      weights: null
       snapshots: 0
       snapshot_every: 200000
     node_limits: half
-  tracking:
-    name: wandb
-    project: null
-    entity: null
-    mode: auto
-    group: null
-    tags: []
+  tracking: {name: none}
   mixture: []
-  quote_search: {share: 0.275, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: null}
-  curve_seeds: 16
+  quote_search: {share: 0.55, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: null}
+  curve_seeds: 0
   sweep_metric: null
   table_episodes: 0
   drawn_markets: null
   finetune: null
 served:
-- {policy: this policy, reserve: fallback, attainment: 0.9446484570497271, gpu_cost: 0.7187018184757656, welfare: 4604.547916666597,
-  gain: 0.049649087305074356, gain_error: 0.034112107775845966}
-- {policy: this policy, reserve: learned, attainment: 0.9480383231482785, gpu_cost: 0.7719841525409437, welfare: 4419.411874999922,
-  gain: 0.014918151660895173, gain_error: 0.029770641624808303}
-- {policy: ppo_provider_v4, reserve: learned, attainment: 0.9458608043257382, gpu_cost: 0.765218382309452, welfare: 4443.60520833326,
-  gain: 0.021254103136446843, gain_error: 0.016743411300494053}
-- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9475899448225258, gpu_cost: 0.8019273691859886, welfare: 4344.223993055482,
+- {policy: this policy, reserve: fallback, attainment: 0.9417272763151896, gpu_cost: 0.6524088143205251, welfare: 4850.781388888829,
+  gain: 0.09415954986913656, gain_error: 0.03131791228036906}
+- {policy: this policy, reserve: learned, attainment: 0.9463980177604852, gpu_cost: 0.7443743872954225, welfare: 4540.185972222151,
+  gain: 0.02899364354653696, gain_error: 0.02633708803170878}
+- {policy: ppo_node, reserve: learned, attainment: 0.9485348053594685, gpu_cost: 0.7438663961423476, welfare: 4547.512812499934,
+  gain: 0.03484344999423867, gain_error: 0.022375471087728544}
+- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.9470590322138639, gpu_cost: 0.7824496062456123, welfare: 4406.471805555486,
   gain: 0.0, gain_error: 0.0}
 advice: {policy: this policy, reserve: fallback, target_attainment: 0.99, reason: it has the highest welfare, make_or_buy: false,
-  make_or_buy_reason: 'among peers at the highest markup, one owner does not clearly lose without it (-6 ±30 of its reward,
+  make_or_buy_reason: 'among peers at the highest markup, one owner does not clearly lose without it (+6 ±6 of its reward,
     in 64 validation episodes)'}

@@ -128,9 +128,9 @@ def cooperative():
     ("changes", "share", "heads"),
     [
         ({"independent": True, "peer_weight": 0.0}, 0, None),
-        ({"peer_weight": 0.0}, 0.275, None),
+        ({"peer_weight": 0.0}, 0.55, None),
         ({"fixed_levels": {"forward": 0}}, 1, ("accept", "commit")),
-        ({"peer_weight": 0.0, "heads": ("accept", "forward")}, 0.275, ("accept", "forward")),
+        ({"peer_weight": 0.0, "heads": ("accept", "forward")}, 0.55, ("accept", "forward")),
     ],
 )
 def test_defaults_yield_to_what_a_program_replaces(cooperative, changes, share, heads):

@@ -70,7 +70,7 @@ def test_a_command_continues_with_its_defaults_and_its_share_of_search(runs, cha
     cli.main([*AUTO, "hydra.run.dir=job", "agents.steps=20000000"])
     cli.main([*AUTO, "hydra.run.dir=new"])
     assert learned_with(runs) == [(0.965, 0.2), (0.965, 0.2), (0.5, 0.4)]
-    assert runs[1].quote_search.share == 0.275
+    assert runs[1].quote_search.share == 0.55
 
 
 def test_a_program_finds_its_run_but_not_one_with_a_value_of_its_own(runs, change_defaults):
@@ -343,3 +343,13 @@ def test_a_full_disk_names_the_file_and_the_same_command_continues(runs, monkeyp
     assert "run the same command again" in capsys.readouterr().err
     cli.main([*AUTO, "hydra.run.dir=job"])
     assert len(runs) == 1
+
+
+def test_a_run_keeps_the_former_weights_of_a_policy_that_was_trained_again(runs):
+    """A folder of that name in the working directory stands for the release that shipped them."""
+    command = [*AUTO, "hydra.run.dir=job", "agents.warm_start=ppo_waves", "agents.league.pool=[ppo_waves+formula,cartel]"]
+    shutil.copytree(folder_of("ppo_waves_v1"), "policies_trained/ppo_waves")
+    cli.main(command)
+    shutil.rmtree("policies_trained")
+    cli.main([*command, "agents.steps=20000000"])
+    assert (runs[1].agents.warm_start, runs[1].agents.league.pool) == ("ppo_waves_v1", ("ppo_waves_v1+formula", "cartel"))
