@@ -9,11 +9,13 @@ from benchmarks.served.report import RIVALS, TRAINED, leaving_table
 from benchmarks.study import ResultFile
 from wwwserve import exploit
 from wwwserve.agents.exploit.responses import RESPONSES, STAYING
+from wwwserve.agents.fingerprint import fingerprint
 from wwwserve.games import OPEN
 
 
 def leave(policy: str, overrides: list[str]) -> dict[str, Any]:
-    [search] = exploit(policy, ["tracking=none", *overrides]).searches
+    output = f"output=runs/served/exploit-{fingerprint()}"  # a finished search keeps its scores, even if the source has changed
+    [search] = exploit(policy, ["tracking=none", output, *overrides]).searches
     rewards = {name: {"chosen": search.results[name]["chosen"], "own_reward": search.results[name]["test"]} for name in RESPONSES}
     return {"reference": search.results[STAYING]["test"], "best": search.best(), **rewards}
 
