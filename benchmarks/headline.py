@@ -16,7 +16,7 @@ from benchmarks.measure import ROOT
 from benchmarks.published import KEPT
 from wwwserve.agents.cpus import available_cpus
 
-TRAININGS = "ppo_waves", "benchmarks/served/trained/seed_1", "benchmarks/served/trained/seed_2"
+TRAININGS = "policies_trained/ppo_waves", "benchmarks/served/trained/seed_1", "benchmarks/served/trained/seed_2"
 SERIAL = {
     "simulator/default": ("served.default",),
     "simulator/as-trained": ("served.as_trained", *TRAININGS),
