@@ -22,7 +22,7 @@ SERIAL = {
     "simulator/as-trained": ("served.as_trained", *TRAININGS),
     "live/leads-node": ("quote.nodes", "--schedulers", "--policies", "ppo_node", "--episodes", "32", "--nodes", "5", "6"),
     "simulator/pooling": ("pooling",),
-    "simulator/reserve": ("reserve", "--cases", "default nodes"),
+    "simulator/default-nodes": ("reserve", "--cases", "default nodes"),
 }
 """Studies that use about one core each, the longest first, by the names of their results."""
 PARALLEL = {"simulator/leaving": ("served.seat", *TRAININGS)}

@@ -196,7 +196,7 @@ def test_the_readme_has_no_handwritten_table_of_figures() -> None:
 
 
 def test_the_readme_repeats_the_measured_saving_of_default_nodes() -> None:
-    saving, _, _, lost, *_ = re.findall(r"\b\d[\d.]*%?", results.TABLES["default_saving"](kept("simulator/reserve")))
+    saving, _, _, lost, *_ = re.findall(r"\b\d[\d.]*%?", results.TABLES["default_saving"](kept("simulator/default-nodes")))
     readme = " ".join((ROOT / "README.md").read_text("utf-8").split())
     assert f"save {saving} of the GPU cost" in readme and f"at most {lost} points" in readme
 
