@@ -1113,6 +1113,22 @@ def test_a_stored_search_is_not_taken_for_other_settings_or_newer_weights(releas
 
 
 @data_of("0.18.0")
+def test_a_search_against_a_policy_that_was_trained_again_belongs_to_its_former_weights(release):
+    def is_found(policy):
+        return not _target_of(policy, ["env=town.yaml", "effort=0.002", "output=runs/finished"]).is_new
+
+    assert is_found("ppo_node"), "the user's own folder of that name"
+    shutil.rmtree("ppo_node")
+    assert (is_found("ppo_node"), is_found("ppo_node_v1")) == (False, True)
+
+    [folder] = Path("runs/finished").iterdir()  # becomes a search without the learned quote, which would tell the weights apart
+    card = folder / "continued/response/card.yaml"
+    card.write_text(yaml.safe_dump({key: value for key, value in read_yaml(card).items() if key != "quote_weights"}))
+    folder.rename(folder.with_name(folder.name.replace("ppo_node", "ppo_node_formula")))
+    assert (is_found("ppo_node+formula"), is_found("ppo_node_v1+formula")) == (False, True)
+
+
+@data_of("0.18.0")
 def test_a_stopped_search_for_responses_continues(release):
     [folder] = Path("runs/stopped").iterdir()
     before = {file: file.read_bytes() for file in folder.glob("*.json")}
