@@ -6,7 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from wwwserve.agents.training.stored.former_settings import completed
+from wwwserve.agents.training.stored.inputs import with_former_policies
 from wwwserve.conf import flatten
+from wwwserve.conf.stored_run import StoredRun
 
 _OF_ONE_RUN = ("seed", "name", "resume", "output", "tracking")
 
@@ -15,6 +17,9 @@ def finished_runs(sweep: Path) -> dict[Path, dict[str, Any]]:
     """Return the evaluation.json of each run of a sweep, in its order. Of runs with equal settings and seed, the latest counts."""
     files = sorted(sweep.glob("*/evaluation.json"), key=lambda file: (_position(file.parent), file))
     runs = {file.parent: json.loads(file.read_bytes()) for file in files}
+    for folder, stored in runs.items():
+        if stored.get("config"):
+            stored["config"] = with_former_policies(stored["config"], StoredRun(folder), warns=False)
     latest = {}
     for file in sorted(files, key=lambda file: file.stat().st_mtime_ns):
         config = runs[file.parent].get("config") or {"folder": str(file)}

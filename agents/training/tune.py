@@ -5,6 +5,7 @@ command goes on with a search that was stopped, or joins one that runs.
 """
 
 import json
+import re
 import shlex
 import sqlite3
 import sys
@@ -17,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Self
 
 from wwwserve.agents.jobs import digest, resumable
+from wwwserve.agents.policies.registry import RETRAINED
 from wwwserve.agents.training.config.defaults import Defaults
 from wwwserve.agents.training.config.settings import Learner, ReserveLearner
 from wwwserve.agents.training.run import RunConfig, train
@@ -32,7 +34,7 @@ from wwwserve.agents.training.stored.command import (
 )
 from wwwserve.agents.training.stored.former_settings import plain, unrecorded_defaults
 from wwwserve.agents.training.stored.from_python import given_record
-from wwwserve.agents.training.stored.inputs import Inputs, with_stored_lengths
+from wwwserve.agents.training.stored.inputs import Inputs, former_policies, with_stored_lengths
 from wwwserve.agents.training.stored.resume import Continued, is_gone, run_folder_of
 from wwwserve.agents.training.stored.run_state import locked, store_settings, write_variant
 from wwwserve.atomic_io import write_whole
@@ -173,7 +175,7 @@ def _reproducing(trial: Path, command: list[str]) -> list[str]:
     """Add the settings of a stored trial that its command no longer gives, so that a new run has them."""
     stored = StoredRun(trial).settings
     gone = {group for group, option in choices_in(command).items() if is_gone(group, option, command)}
-    command = [line for line in command if key_of(line) not in gone]
+    command = [_naming_former_policies(line, trial) for line in command if key_of(line) not in gone]
     if stored and (gone or StoredRun(trial.parent).overrides is None):  # up to 0.18.0, a search stores no command
         files = {group: stored[group]["name"] for group in ("env", "agents")} | {"market": game_of(stored["market"]).market}
         if "env" not in choices_in(command) and files["env"] not in names("env"):
@@ -186,6 +188,12 @@ def _reproducing(trial: Path, command: list[str]) -> list[str]:
             changed = changed_settings(trial, asdict(configure(RunConfig, command)), (*skip, *values_in(command).keys() - GROUPS))
             command = [*command, *as_overrides(changed)]
     return command
+
+
+def _naming_former_policies(override: str, trial: Path) -> str:
+    if not former_policies(values_in([override]), StoredRun(trial)):
+        return override
+    return re.sub(r"[\w./-]+", lambda word: RETRAINED.get(word[0], word[0]), override)
 
 
 def _is_of_search(override: str) -> bool:

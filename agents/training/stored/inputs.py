@@ -82,14 +82,23 @@ class Inputs:
                 warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
 
 
-def with_former_policies(settings: dict[str, Any], run: StoredRun) -> dict[str, Any]:
-    """Name the weights that a run has had, where a shipped policy has been trained again since."""
+def former_policies(settings: Mapping[str, Any], run: StoredRun) -> dict[str, str]:
+    """Return by dotted key the names of the weights that a run has had, where a shipped policy has been trained again since."""
+    names = {}
     for key, name in _flatten(settings):
         suffix = suffix_of(name) if name.startswith(tuple(RETRAINED)) else ""
         former = RETRAINED.get(name.removesuffix(suffix))
         if former and run.digests.get(key) == _content_digest(former + suffix) != _content_digest(name):
+            names[key] = former + suffix
+    return names
+
+
+def with_former_policies(settings: dict[str, Any], run: StoredRun, *, warns: bool = True) -> dict[str, Any]:
+    for key, former in former_policies(settings, run).items():
+        if warns:
+            name = dict(_flatten(settings))[key]
             warn_once(f"{key}: {name} has been trained again; continuing with its former weights, {former}")
-            settings = with_value(settings, key, former + suffix)
+        settings = with_value(settings, key, former)
     return settings
 
 

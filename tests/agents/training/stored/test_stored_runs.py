@@ -1,7 +1,9 @@
 """A stored run, sweep or search continues with its config.yaml: after a default has changed, and from any working folder."""
 
 import errno
+import json
 import os
+import shlex
 import shutil
 import sys
 from contextlib import suppress
@@ -16,6 +18,8 @@ import yaml
 
 from wwwserve import RunConfig, configure, scenario, train
 from wwwserve.agents.evaluation import trained_game
+from wwwserve.agents.evaluation.variants import finished_runs, variants_of
+from wwwserve.agents.exploit.run import _grouped, _target_of
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.training import cli, stages, tune
 from wwwserve.agents.training.stored.former_settings import SELF_PLAY
@@ -353,3 +357,32 @@ def test_a_run_keeps_the_former_weights_of_a_policy_that_was_trained_again(runs)
     shutil.rmtree("policies_trained")
     cli.main([*command, "agents.steps=20000000"])
     assert (runs[1].agents.warm_start, runs[1].agents.league.pool) == ("ppo_waves_v1", ("ppo_waves_v1+formula", "cartel"))
+
+
+def test_the_command_of_the_best_trial_names_the_former_weights_that_it_has_had(runs, capsys):
+    pytest.importorskip("optuna")
+    command = [*LINE, "trials=1", "agents.warm_start=ppo_waves", "agents.league.pool=[ppo_waves+formula,cartel]"]
+    shutil.copytree(folder_of("ppo_waves_v1"), "policies_trained/ppo_waves")
+    tune.main(command)
+    shutil.rmtree("policies_trained")
+    tune.main(command)
+    agents = configure(RunConfig, shlex.split(capsys.readouterr().out.splitlines()[-1])[2:]).agents
+    assert len(runs) == 1
+    assert (agents.warm_start, agents.league.pool) == ("ppo_waves_v1", ("ppo_waves_v1+formula", "cartel"))
+
+
+@pytest.mark.parametrize(("weights", "variants"), [("ppo_waves_v1", 1), ("ppo_waves", 2)])
+def test_runs_are_one_variant_if_they_had_the_same_weights_under_two_names(weights, variants):
+    shutil.copytree(folder_of(weights), "policies_trained/ppo_waves")
+    policies = []
+    for seed, start in enumerate(["ppo_waves", "ppo_waves_v1"]):
+        folder = Path(f"sweep/{seed}")
+        cli.main([*LINE, f"hydra.run.dir={folder}", f"seed={seed}", f"agents.warm_start={start}"])
+        config = read_yaml(folder / "config.yaml")
+        (folder / "evaluation.json").write_text(json.dumps({"config": config}))
+        policy = shutil.copytree(folder_of("ppo_waves"), folder / "kept")
+        (policy / "card.yaml").write_text(yaml.safe_dump(read_yaml(policy / "card.yaml") | {"config": config}))
+        policies.append(policy)
+    shutil.rmtree("policies_trained")
+    assert len(variants_of([run["config"] for run in finished_runs(Path("sweep")).values()])) == variants
+    assert len(_grouped([_target_of(policy, []) for policy in policies], [Mock(), Mock()])) == variants
