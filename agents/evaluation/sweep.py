@@ -105,10 +105,15 @@ def read_variants(folder: Path) -> Variants:
     return {label or runs[indices[0]].subject: [runs[index] for index in indices] for label, indices in variants.items()}
 
 
+def _have_met_different_rivals(runs: Sequence[_Run]) -> bool:
+    """Runs up to 0.18.0, which have not named their limits, were served under other rules and beside a weaker rival."""
+    return len({"played_under" in run.stored["rival"] for run in runs if run.served}) > 1
+
+
 def _compared(variants: Variants) -> tuple[bool, dict[Path, dict[str, Any]]]:
-    """Return whether all runs have ended served as trained, and their metrics in that way or else in their scenario."""
+    """Return whether all runs were served as trained beside one rival, and their metrics in that way or else in their scenario."""
     everyone = [run for runs in variants.values() for run in runs]
-    is_served = all(run.served for run in everyone)
+    is_served = all(run.served for run in everyone) and not _have_met_different_rivals(everyone)
     metrics = {run.folder: run.served if is_served else run.metrics for run in everyone}
     episodes = min(len(one["welfare"]) for one in metrics.values())
     return is_served, {folder: {name: values[:episodes] for name, values in one.items()} for folder, one in metrics.items()}
@@ -166,6 +171,8 @@ def _notes(variants: Variants) -> list[str]:
         notes.append("With one run, they leave out the spread between trainings: add seed=0,1,2.")
     if any(run.stored["config"]["env"]["reward"].get("function") for run in everyone):
         notes.append("Welfare is the plain one, without the reward function.")
+    if _have_met_different_rivals(everyone):
+        notes.append("Runs up to 0.18.0 have met another rival than the later ones, so the owner's gain is left out.")
     if len({run.reward for run in everyone}) > 1:
         notes.append("The variants have different rewards, so their welfare is not comparable.")
     return [*notes, quote_note(label for label, runs in variants.items() if any(run.has_learned_quote for run in runs))]

@@ -53,6 +53,8 @@ def test_runs_that_all_end_served_as_trained_are_compared_in_that_way(tmp_path, 
     assert rows_of(tmp_path, capsys)[0][-2:] == ["500 / 500", "+7 [+7, +7]"]
     runs = json.loads((tmp_path / "marl_eval.json").read_text())["wwwserve"]["tiny served as trained"]["ppo_tiny"]
     assert runs["run_1"]["absolute_metrics"] == rival["per_seed"]
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"rival": rival | {"played_under": "under today's rules"}}))
+    assert rows_of(tmp_path, capsys)[0][-1] == "1,350 / 1,350", "runs of 0.18.0 have met another rival"
 
 
 def test_the_file_has_equally_many_points_of_each_learning_curve(tmp_path):
