@@ -6,6 +6,7 @@ from typing import Any
 
 from live_bridge.config import AT_ONCE, NodeSettings, StatedSettings
 from live_bridge.data_folder import DataFolder, with_agreed_settings
+from wwwserve.agents.policies.registry import default_provider
 from wwwserve.agents.policies.serving_setup import (
     AS_TRAINED,
     MISS_COST,
@@ -118,6 +119,8 @@ def plan_node(
     goal = {MISS_COST: stated.capacity.miss_cost, MISS_WORTH: settings.capacity.miss_worth_s}
     role_without_card = _role(settings, is_provider=runs_as_provider(None, terms, goal, trades=is_in_market))
     default_policy = DEFAULT_POLICIES[_row(role_without_card, settings, terms)]
+    if default_policy == OPEN.policy:
+        default_policy = default_provider(terms)
     return NodePlan(
         **replace(settings, market=market.name, policy=stated.policy or default_policy).sections(),
         role=_role(settings, is_provider=setup.is_provider),

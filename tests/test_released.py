@@ -935,7 +935,7 @@ def test_the_network_of_0_17_0_restarts_with_its_policies_debts_and_prices(relea
         assert (status["id"][:8], status["trade"]["owed"]) == ("bec2bd6e", -0.394505)
         assert status["policy_version"]["checksum"] == "d205325b06eb"
         assert status["make_or_buy"]["applies"] is False, "the advice of its policy's card"
-        assert "ppo_node" in get(f"{bob}/status")["policy"], "it names none, and so gets today's default"
+        assert "ppo_node_v1" in get(f"{bob}/status")["policy"], "it names none, and its network has no cap on markups"
         assert eventually(served_by, ann, "a100_qwen3_8b") == "a7da8657"
         assert eventually(served_by, bob, "l4_qwen3_8b") == "bec2bd6e"
         price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from wwwserve.agents.evaluation.scoring import Array, Scores, Seat, lead_over_rent
 from wwwserve.agents.evaluation.statistics import standard_error
-from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
+from wwwserve.agents.policies.registry import PROVIDER_POLICY, default_provider
 from wwwserve.envs.config_files import Simulation
 from wwwserve.limits import DEFAULT_NODE
 from wwwserve.market.action import PRICE_LEVELS
@@ -21,7 +21,7 @@ def control(terms: MarketConfig) -> Seat:
 
 
 def shipped_provider(terms: MarketConfig) -> Seat:
-    name = OPEN_POLICY if terms.payment and terms.markups == PRICE_LEVELS else PROVIDER_POLICY
+    name = default_provider(terms) if terms.payment and terms.markups == PRICE_LEVELS else PROVIDER_POLICY
     return Seat(name, DEFAULT_NODE, name)
 
 

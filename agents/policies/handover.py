@@ -7,7 +7,7 @@ import numpy as np
 
 from wwwserve.agents.policies.inference import Drawing, Draws, OnnxPolicy, PartlyFixedPolicy
 from wwwserve.agents.policies.interface import Actions, Policy
-from wwwserve.agents.policies.registry import NODE_POLICIES, OPEN_POLICY, PolicyError, read_card, shipped_folder
+from wwwserve.agents.policies.registry import NODE_POLICIES, PolicyError, default_provider, read_card, shipped_folder
 from wwwserve.market.action import PRICE_LEVELS
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -31,9 +31,9 @@ class Standby:
 
     _resumed: tuple[Draws, int] | None = None  # saved draws, and the policy's decisions when they were resumed
 
-    def __init__(self, policy: Drawing) -> None:
+    def __init__(self, policy: Drawing, terms: MarketConfig) -> None:
         self._policy = policy
-        self._load(OPEN_POLICY)
+        self._load(default_provider(terms))
 
     def _load(self, name: str) -> None:
         """Take a name, or the checksum of a policy's weights."""
@@ -41,6 +41,7 @@ class Standby:
         folder = next((one for one in folders if name in (one.name, read_card(one)["policy_sha256"])), None)
         if folder is None:
             raise PolicyError(f"the target of a handover must be {' or '.join(NODE_POLICIES)}, got {name}; upgrade wwwserve")
+        self.name = folder.name
         self._default = OnnxPolicy(folder)
         self.checksum: str = self._default.card["policy_sha256"]
         self._default.lacks_market = False  # the quote stays that of the policy

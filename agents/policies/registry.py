@@ -110,6 +110,11 @@ class Named(NamedTuple):
     folder: Path | None  # of a trained policy
 
 
+def default_provider(terms: MarketConfig) -> str:
+    """Return the default under a target. `ppo_node` was trained with the cap on markups, and overcharges without it."""
+    return OPEN_POLICY if terms.standby else FORMER_OPEN_POLICY
+
+
 def split_quote(text: str) -> tuple[str, str | None]:
     """Split POLICY+package.module:function or POLICY+formula into the policy and its quote, if it names one."""
     policy, _, quote = text.rpartition("+")

@@ -187,7 +187,7 @@ def restore_supervisor(market: "BatchedMarket", state: Mapping[str, np.ndarray])
 def _party(policy: OnnxPolicy | _Absent, rows: np.ndarray, market: "BatchedMarket", *, hands_over: bool) -> _Party:
     if not hands_over:
         return _Party(policy, rows)
-    return _Party(policy, rows, Standby(policy), InputDrift(policy.card, len(rows), market.observation_size))
+    return _Party(policy, rows, Standby(policy, market.terms), InputDrift(policy.card, len(rows), market.observation_size))
 
 
 def _set_limits(market: "BatchedMarket", parties: Sequence[_Party]) -> None:

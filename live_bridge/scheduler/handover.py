@@ -9,7 +9,6 @@ from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.scheduler.events import HandedOver
 from live_bridge.scheduler.policy_runner import PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
-from wwwserve.agents.policies.registry import OPEN_POLICY
 
 _LOG = logging.getLogger(__name__)
 _MAX_NAMED = 5
@@ -59,7 +58,7 @@ class Handover:
         if self._policy_runner.standby is None:
             return None
         return {
-            "to": OPEN_POLICY,
+            "to": self._policy_runner.standby.name,
             "engines": self._engines(),
             "explanation": self._explanation(),
             "count": self._count,
@@ -72,13 +71,13 @@ class Handover:
         return [name for index, name in self.engine_names().items() if index in handed_over]
 
     def _explanation(self) -> str | None:
-        engines = self._engines()
-        if not engines:
+        engines, standby = self._engines(), self._policy_runner.standby
+        if not (engines and standby):
             return None
         which = "" if len(engines) == len(self.engine_names()) else f" for {', '.join(engines)}"
         inputs = self._watch.report()["policy_inputs"]["outside"]
         named = ", ".join(inputs[:_MAX_NAMED]) + (f" and {len(inputs) - _MAX_NAMED} more" if len(inputs) > _MAX_NAMED else "")
         return (
-            f"the default provider ({OPEN_POLICY}) decides{which} until the inputs of {self._policy_runner.name} "
+            f"the default provider ({standby.name}) decides{which} until the inputs of {self._policy_runner.name} "
             f"are back within its training: {named}"
         )

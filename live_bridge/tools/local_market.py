@@ -42,6 +42,7 @@ from live_bridge.tools.compare.metric_diff import rewards
 from live_bridge.tools.traffic.load_generator import LoadGenerator, RequestResult, repeated
 from live_bridge.tools.traffic.replay import run_result, targets_of
 from live_bridge.tools.traffic.scenario import FAILED, FINISHED, Episode, RequestSpec
+from wwwserve.agents.policies.registry import default_provider
 from wwwserve.agents.policies.training_terms import read_terms
 from wwwserve.conf import ConfigError
 from wwwserve.games import OPEN, game_of
@@ -100,7 +101,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _default_policy(args: argparse.Namespace) -> str:
     terms = read_terms(staging.given_settings(args).get("market", OPEN.market))
-    return game_of(asdict(terms)).policy
+    return default_provider(terms) if terms.payment else game_of(asdict(terms)).policy
 
 
 async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path, duration_s: float, console: Console) -> int:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import yaml
 
-from wwwserve.agents.policies.registry import THIS_POLICY, member_folder
+from wwwserve.agents.policies.registry import THIS_POLICY, default_provider, member_folder
 from wwwserve.agents.policies.serving_setup import AS_TRAINED, MISS_COST, TARGET, Engines, MarketChoice, PolicyCard, node_setup
 from wwwserve.agents.training.config.run_settings import RunSettings
 from wwwserve.agents.training.reporting.advice import Advice
@@ -50,7 +50,7 @@ def advised_commands(run: RunSettings, policy: Path, folder: Path, advice: Advic
     words = [f"{key}={value:g}" if isinstance(value, float) else f"{key}={value}" for key, value in settings.items()]
     if market != OPEN.market:
         engine += f" market={market}"
-    if advice.policy != OPEN.policy:  # it was validated under this run's limits, and not those on its own card
+    if advice.policy != default_provider(run.market):  # it was validated under this run's limits, and not those on its own card
         words.append(f"{AS_TRAINED}=false")
     return f"{_serve(advice.policy, folder)} {engine} {shlex.join(words)}"
 

@@ -48,6 +48,14 @@ def test_a_folder_of_an_earlier_release_gains_the_term_only_if_it_has_no_network
         store_market(settings, settings.terms)
 
 
+@pytest.mark.parametrize(("standby", "provider"), [(0, "ppo_node_v1"), (1, "ppo_node")])
+def test_the_default_provider_and_the_target_of_a_handover_suit_the_cap_on_markups(tmp_path, standby, provider):
+    given = PUBLIC | {"market": open_file(tmp_path, standby=standby)}
+    settings = settings_in(tmp_path, given)
+    assert (settings.policy, load_deployment(settings, 0).warnings) == (provider, [])
+    assert load_deployment(settings_in(tmp_path, given | {"policy": "ppo_waves_v1"}), 0).standby.name == provider
+
+
 def test_the_file_that_doctor_advises_turns_the_term_on_for_good(tmp_path):
     (tmp_path / TERMS_FILE).write_text(yaml.dump(FORMER))
     (tmp_path / MET_FILE).touch()
