@@ -73,7 +73,7 @@ from wwwserve.market.rng import derive_key
 if TYPE_CHECKING:
     from live_bridge.network.joining import PendingJoin
 
-VERSION = "0.18.0"
+VERSION = "0.19.0"
 LOG = logging.getLogger(__name__)
 MOST_NAMES = 1000
 LOOK_UP_S = 2.0

@@ -29,8 +29,6 @@ EXPERIMENTS = ("learning", "paper", "extended")
 EVERY = sorted(f"{name}/{path.stem}" for name in EXPERIMENTS for path in (KEPT / name).glob("*.json"))
 COMMIT = re.compile(r'\bcommit"?: "?([0-9a-f]{40})')
 RELEASED = "6e62315"
-SQUASHED = {"ad883267", "b812e7d8", "d3c8d4f9", "d47b640f"}
-"""Drafts of 0.18.0 whose results have not been measured again; docs/results.md says so. Remove each with its last citation."""
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
 
 
@@ -63,7 +61,7 @@ def test_every_published_result_names_its_commit() -> None:
     assert not [path for path, commits in cited_commits().items() if not commits]
 
 
-def test_every_cited_commit_is_in_the_history_or_known_to_be_squashed() -> None:
+def test_every_cited_commit_is_in_the_history() -> None:
     def git(*args: str) -> str:
         return subprocess.run(["git", *args], cwd=ROOT, capture_output=True, text=True, check=False).stdout
 
@@ -72,7 +70,7 @@ def test_every_cited_commit_is_in_the_history_or_known_to_be_squashed() -> None:
     if not any(commit.startswith(RELEASED) for commit in history):
         pytest.skip("a shallow clone or a source archive has no history")
     lost = {commit[:8]: str(path) for path, commits in cited_commits().items() for commit in commits if commit not in history}
-    assert set(lost) == SQUASHED, f"a rebase replaces commits: run these again from a commit of the main branch: {lost}"
+    assert not lost, f"a rebase replaces commits: run these again from a commit of the main branch: {lost}"
 
 
 @pytest.mark.parametrize("name", EVERY)
@@ -205,10 +203,7 @@ def test_the_readme_repeats_the_measured_savings_of_pools() -> None:
     together, worst_off = pooling.savings(kept("simulator/pooling"), pooling.DEFAULT)
     readme = (ROOT / "README.md").read_text("utf-8")
     assert f"pay {together.mean():.0%} less together" in readme
-    assert (
-        f"saves {worst_off.mean():.0%} on average, but in one pool of {len(together)} it paid {-worst_off.min():.1%} more" in readme
-    )
-    assert (worst_off < 0.0).sum() == 1
+    assert f"saves {worst_off.mean():.0%} on average, and {worst_off.min():.1%} in the worst of {len(together)} pools" in readme
 
 
 def test_the_default_provider_is_better_for_its_owner_and_as_safe_as_its_predecessor() -> None:
