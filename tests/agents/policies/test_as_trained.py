@@ -116,7 +116,7 @@ def test_an_evaluation_reports_who_decided(settings, share):
 
 
 def test_the_default_provider_plays_the_rows_that_are_handed_over_and_others_keep_their_policy(monkeypatch):
-    monkeypatch.setattr("wwwserve.agents.policies.handover.OPEN_POLICY", "ppo_provider_v4")  # its price shows who decides
+    monkeypatch.setattr("wwwserve.agents.policies.registry.OPEN_POLICY", "ppo_provider_v4")  # its price shows who decides
     policy = wwwserve.mix_policies(wwwserve.load("ppo_router"), {0: wwwserve.load("constant:4-1-4-4")}, 4)
     market, prices = make_batch(simulation(SLOW_HARDWARE), policy, 0, range(1), record=False), []
     play_episodes(market, policy, on_actions=lambda levels: prices.append(levels[0, :, 3].tolist()))
