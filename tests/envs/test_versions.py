@@ -369,7 +369,7 @@ DIGESTS_OF_0_14_0 = [
 @pytest.fixture
 def former_default_provider(monkeypatch):
     """New episodes hand over to today's. With that of their release, they are as they were."""
-    monkeypatch.setattr("wwwserve.agents.policies.handover.OPEN_POLICY", "ppo_provider_v4")
+    monkeypatch.setattr("wwwserve.agents.policies.handover.default_provider", lambda _: "ppo_provider_v4")
 
 
 @pytest.fixture
