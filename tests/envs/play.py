@@ -62,7 +62,7 @@ def terms_of(name: str) -> MarketConfig:
         return replace(config_files.terms("reference_code"), duel_timeout_s=60.0)
     if name == ROUGH:
         return replace(config_files.terms("wwwserve"), duel_rate=0.5, duel_timeout_s=60.0)
-    if name in {"fleets", "providers", "nodes", "reserve"} or name.endswith("-limits"):
+    if name in {"fleets", "providers", "nodes", "pools", "reserve"} or name.endswith("-limits"):
         return config_files.terms(ELASTIC)
     return config_files.terms(name if name in ("wwwserve", ELASTIC) else "paper")
 
