@@ -796,6 +796,7 @@ def test_a_finished_sweep_shows_its_stored_score_and_trains_nothing(release, cap
 @pytest.mark.usefixtures("without_figures")
 def test_a_finished_run_is_evaluated_again_with_its_quote_and_its_owners_gain(release, monkeypatch):
     monkeypatch.setattr("wwwserve.agents.training.config.run_settings.FEW_EPISODES", 2)  # for the 16 episodes of that release
+    monkeypatch.setattr("wwwserve.agents.baselines.autoscalers.UNDER_TARGET", {})  # and its rival
     quote = load("sweep/0_/limited").quote
     result = train(configure(RunConfig, ["resume=sweep/0_", "eval_seeds=2", "quote_search.share=0"]), release / "again")
     assert load(result.policy).quote == quote
@@ -1075,7 +1076,8 @@ def test_a_run_of_the_default_node_continues_with_all_its_settings(release):
     step, rate = update.value.args
     assert step > 10_752 and rate == pytest.approx(0.002366, abs=1e-6)
     after = dict(flatten(read_yaml(Path("more/config.yaml"))))
-    assert {key for key in before if before[key] != after[key]} == {"resume"}
+    assert {key for key in before if before[key] != after[key]} == {"resume", "agents.warm_start"}
+    assert after["agents.warm_start"] == "ppo_waves_v1", "the same weights under their present name"
 
 
 @data_of("0.18.0")
