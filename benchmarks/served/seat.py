@@ -26,8 +26,8 @@ def main() -> None:
     args = parser.parse_args()
     effort = ["effort=0.0001"] if args.quick else []
     policies = {RIVALS: OPEN.rival}
-    for seed, (node, trained) in enumerate(zip(default.TRAINED, args.trained, strict=False)):  # the shipped seeds come first
-        policies |= {f"{OPEN.policy} seed={seed}": str(node.policy), f"{TRAINED} seed={seed}": trained}
+    policies |= {f"{OPEN.policy} seed={seed}": str(seat.policy) for seed, seat in enumerate(default.TRAINED)}
+    policies |= {f"{TRAINED} seed={seed}": folder for seed, folder in enumerate(args.trained)}
     file = ResultFile(args.json)
     for market, policy in policies.items():
         file.update(("markets", market), [policy, effort], partial(leave, policy, effort))
