@@ -84,7 +84,7 @@ def test_an_error_in_the_markup_of_nodes_is_found(monkeypatch):
 @pytest.mark.parametrize("name", [one.name for one in DIFFERENCES if one.remove])
 def test_a_listed_difference_exists(name):
     game, seed = {"aborted starts": ("no target", 3), "pacing": ("long answers", 4)}.get(name, ("admission", 1))
-    game, seed, policy = ("admission", 2, "ppo_node") if name == "overdue offers" else (game, seed, COVERING)
+    game, seed, policy = ("admission", 2, "ppo_node_v1") if name == "overdue offers" else (game, seed, COVERING)
     with pytest.raises(MismatchError):
         compare(game, seed, STEPS, [one for one in DIFFERENCES if one.name != name], policy=policy)
 
