@@ -89,9 +89,11 @@ async def test_500_changes_of_address_leave_memory_files_and_metrics_as_after_50
     async def sizes():
         lines = Path(f"/proc/{nodes.cluster.pids()['n0']}/status").read_text().splitlines()
         files = [path for path in nodes.data_dirs[0].rglob("*") if path.is_file() and "event_log" not in path.name]
+        late = [path for path in files if path.match("engine_profile_*.yaml") or path.name == "request_sizes.json"]
+        assert len(late) <= 6, "these appear at any time: the sizes, and the profiles of four engines and one that is leaving"
         return {
             "memory_kb": next(int(line.split()[1]) for line in lines if line.startswith("VmRSS")),
-            "files": len(files),
+            "files": len(files) - len(late),
             "bytes": sum(path.stat().st_size for path in files),
             "series": len((await nodes.get("/metrics")).splitlines()),
         }
