@@ -93,7 +93,7 @@ class Wire:
         """What comes until the other side ends the connection."""
         try:
             return await asyncio.wait_for(self.reader.read(), SOON_S)
-        except ConnectionResetError:
+        except ConnectionResetError, BrokenPipeError:  # a write has met the end first
             return b""
 
     def stop_reading(self) -> None:
