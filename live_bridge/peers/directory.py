@@ -56,13 +56,14 @@ class Capacity(NamedTuple):
 
 
 class ReserveBid(NamedTuple):
-    """What a node publishes for the choice of the market's reserve. All but the first are as in market/membership.py."""
+    """What a node publishes for the choice of the market's reserve. From `rent` to `miss_floor_tps`, as in market/membership.py."""
 
     cost_per_hour: float  # of all its engines, as its owner states it
     rent: float
     standing: int
     needed_tps: float
     miss_floor_tps: float
+    is_model_named: bool = False  # by requests, so that only the peers with its model are its market
 
 
 class PeerRecord(NamedTuple):
@@ -180,7 +181,7 @@ def _read_bid(text: str) -> ReserveBid | None:
         bid = ReserveBid(*(values[name] for name in ReserveBid._fields))
         amounts = bid.cost_per_hour, bid.rent, bid.needed_tps, bid.miss_floor_tps
         if _is_count(bid.standing - STAYS_ON, SPARE - STAYS_ON) and all(_is_number(amount, MOST) for amount in amounts):
-            return bid
+            return bid if isinstance(bid.is_model_named, bool) else None
     return None
 
 

@@ -503,6 +503,11 @@ class PeerEvicted:
 
 
 @dataclass(slots=True)
+class ModelNamed:
+    """Requests at a peer name this node's model. A node that gets none itself learns its market only in this way."""
+
+
+@dataclass(slots=True)
 class BalancesUpdated:
     """Accounts from the ledger: (id, credit, stake, unbonding, escrow)."""
 
@@ -532,7 +537,7 @@ Event = (
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
     | PaymentBlocked | PeerQuoteKnown | EngineQueueing | DemandUnknown
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded
-    | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
+    | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted | ModelNamed
     | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | EngineRefused | EngineAvoided | Message
     | HandedOver
 )  # fmt: skip

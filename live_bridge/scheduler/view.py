@@ -16,7 +16,7 @@ from wwwserve.market.action import MASK_SIZE, TIERS
 from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
 from wwwserve.market.engine_model import decode_s
 from wwwserve.market.jit import allocate_records
-from wwwserve.market.membership import Member
+from wwwserve.market.membership import ANY_MODEL, Member
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.provider import REFERENCE_BATCH, RELEASED, SERVING, has_place
 from wwwserve.market.quote_function import QuoteFunction
@@ -172,6 +172,9 @@ class SchedulerView:
 
     def is_provider(self) -> bool:
         return self._scheduler.own_engines.is_provider
+
+    def is_model_named(self) -> bool:
+        return bool(self._scheduler.node.model != ANY_MODEL)
 
     def is_down(self, indices: Sequence[int] = ()) -> bool:
         """Whether none of them can execute a request, now or after a start."""

@@ -76,7 +76,9 @@ def test_a_bid_is_read_back_and_leaves_the_record_as_0_18_0_knows_it() -> None:
     assert orjson.loads(write(bidding)) == orjson.loads(write(plain))
 
 
-@pytest.mark.parametrize("fields", [{"rent": -1.0}, {"standing": 2}, {"standing": 0.5}, {"standing": "1"}, {"needed_tps": [1]}])
+@pytest.mark.parametrize(
+    "fields", [{"rent": -1.0}, {"standing": 2}, {"standing": 0.5}, {"standing": "1"}, {"needed_tps": [1]}, {"is_model_named": [1]}]
+)
 def test_a_malformed_bid_counts_as_none(fields: dict[str, Any]) -> None:
     assert read(write(row(ALICE, bid=ReserveBid(1.5, 0.01, 1, 0.0, 0.0)._replace(**fields)))) == row(ALICE)
 
