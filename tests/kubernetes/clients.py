@@ -114,7 +114,7 @@ def closed_loop(clients, ip, key, *, port=PORT, **options):
 def rate_of_one_engine(node):
     """Return the answers per second of one mock, asked directly and with a queue."""
     with closed_loop(8, node.pods()[0]["status"]["podIP"], "none", port=8000) as load:
-        soon(lambda: len(load.outcomes) >= 4)
+        soon(lambda: len(load.outcomes) >= 12)  # the queue is full by then; while it grows, the rate reads too high
         rate = load.measure_rate(WINDOW_S / 2)
     assert not load.errors()
     return rate
