@@ -2,10 +2,11 @@
 
 import asyncio
 import json
+import sqlite3
 import ssl
 import subprocess
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -79,6 +80,14 @@ async def test_a_request_goes_to_the_released_pod_if_the_others_end_while_dns_li
         assert not any(one["starts"] for one in (await reports(nodes)).values())
 
 
+def stored_bytes(path):
+    """A database counts by its pages. Its write-ahead log grows with time, until SQLite's next checkpoint."""
+    if path.suffix == ".sqlite":
+        with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as db:
+            return len(db.serialize())
+    return 0 if path.suffix in (".sqlite-wal", ".sqlite-shm") else path.stat().st_size
+
+
 @pytest.mark.slow
 async def test_500_changes_of_address_leave_memory_files_and_metrics_as_after_50(tmp_path):
     """The event log grows with time, whether or not addresses change, up to event_log.max_mb."""
@@ -94,7 +103,7 @@ async def test_500_changes_of_address_leave_memory_files_and_metrics_as_after_50
         return {
             "memory_kb": next(int(line.split()[1]) for line in lines if line.startswith("VmRSS")),
             "files": len(files) - len(late),
-            "bytes": sum(path.stat().st_size for path in files),
+            "bytes": sum(map(stored_bytes, files)),
             "series": len((await nodes.get("/metrics")).splitlines()),
         }
 
