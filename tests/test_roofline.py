@@ -28,7 +28,7 @@ def test_a_lone_request_reads_few_experts_and_a_large_batch_all(model):
     assert sparse.weight_read_s + sparse.sequence_s == pytest.approx(0.0096, rel=0.2) and sparse.token_s < dense.token_s / 5
     assert sparse.weight_read_s + 128 * sparse.sequence_s == pytest.approx(dense.weight_read_s, rel=0.15)
     assert load_profile(f"a100-80gb:{model(QWEN_30B)}:batch=128").weight_read_s == pytest.approx(dense.weight_read_s, rel=0.15)
-    assert 16 * sparse.kv_blocks * 96 * 1024 < 80e9 - 61e9
+    assert 16 * sparse.kv_blocks * 96 * 1024 < 84e9 - 61e9
 
 
 QWEN_235B = QWEN_30B | config(94, 4096, 12288, 64, 4, 151936, moe_intermediate_size=1536)
@@ -49,9 +49,14 @@ def test_the_kv_cache_matches_published_logs(model, values, options, logged, is_
     assert ("kv_tokens" in profile.source) == is_nearly_full
 
 
+def test_by_default_the_kv_cache_takes_all_memory_but_a_margin(model):
+    default, capped = (load_profile(f"h100:{model(LLAMA_8B)}{option}") for option in ("", ":gpu_memory_utilization=0.92"))
+    assert 16 * (default.kv_blocks - capped.kv_blocks) * 128 * 1024 / 2**30 == pytest.approx(0.08 * 79.2 - 1.0, abs=0.01)
+
+
 def test_recurrent_states_share_the_memory_with_the_kv_cache(model):
     profile = load_profile(f"h100:{model(QWEN_27B)}")
-    assert 15e9 < profile.max_num_seqs * 154e6 + 16 * profile.kv_blocks * 64 * 1024 < 78e9 - 54e9
+    assert 15e9 < profile.max_num_seqs * 154e6 + 16 * profile.kv_blocks * 64 * 1024 < 84e9 - 54e9
 
 
 def test_an_unknown_size_gets_a_warning(model, caplog):
@@ -59,7 +64,7 @@ def test_an_unknown_size_gets_a_warning(model, caplog):
     assert "ignores 'compress_ratios' in" in caplog.text and "compress_ratios" in profile.source
 
 
-@pytest.mark.parametrize("description", ["h100:{}:tp=2:gpu_memory_utilization=0.87", "h200:{}"])
+@pytest.mark.parametrize("description", ["h100:{}:tp=2:gpu_memory_utilization=0.87", "h200:{}:gpu_memory_utilization=0.92"])
 def test_weights_that_barely_fit_get_a_warning_and_a_small_cache(model, caplog, description):
     assert 64 <= load_profile(description.format(model(LLAMA_70B))).kv_blocks < 4000
     assert "leave no KV cache" in caplog.text

@@ -13,8 +13,8 @@ from wwwserve.errors import ConfigError, warn_once
 from wwwserve.hardware.model_shape import ModelShape, read_shape
 
 EXAMPLE = "h100:meta-llama/Llama-3.3-70B-Instruct:tp=4"
-MEMORY_UTILIZATION = 0.92
-"""vLLM's default."""
+MEMORY_MARGIN_GIB = 1.0
+"""What vLLM leaves free on a GPU. By default, its KV cache takes all the rest."""
 _KV_VALUE_BYTES = {"float16": 2.0, "bfloat16": 2.0, "fp8": 1.0, "int8": 1.0, "nvfp4": 0.5625, "int4": 0.53}
 """By the first word of --kv-cache-dtype, such as fp8_e4m3."""
 _DESCRIPTION = re.compile(r"(?P<gpu>[\w-]{2,}):(?P<model>(?:[A-Za-z]:)?[^:]*)(?P<options>.*)", re.DOTALL)
@@ -87,7 +87,7 @@ class Options:
         "int8_per_token_head", "int4_per_token_head", "nvfp4", "nvfp4_4over6", "nvfp4_ds_mla",
     ] = "auto"  # fmt: skip
     kv_tokens: Annotated[int, Field(ge=128)] | None = None  # "GPU KV cache size" in vLLM's log
-    gpu_memory_utilization: Annotated[float, Field(gt=0.0, le=1.0)] = MEMORY_UTILIZATION
+    gpu_memory_utilization: Annotated[float, Field(gt=0.0, le=1.0)] = 1.0
     max_num_seqs: Annotated[int, Field(ge=1, le=1_000_000)] | None = None
     max_num_batched_tokens: Annotated[int, Field(ge=256, le=1_000_000)] | None = None
     batch: Annotated[int, Field(ge=1, le=_MAX_BATCH)] | None = None  # not vLLM's: the batch size at which experts are timed
@@ -175,7 +175,8 @@ def _reserved_bytes(gpu: Gpu, shape: ModelShape, options: Options) -> float:
 def _capacity(description: str, gpu: Gpu, shape: ModelShape, options: Options) -> tuple[int, int]:
     """Return the tokens and the requests that fit beside the weights. Recurrent states get at most half of the cache."""
     memory_bytes = gpu.memory_gib * _GIB
-    usable_bytes = memory_bytes * options.gpu_memory_utilization - _reserved_bytes(gpu, shape, options)
+    budget_bytes = min(memory_bytes * options.gpu_memory_utilization, memory_bytes - MEMORY_MARGIN_GIB * _GIB)
+    usable_bytes = budget_bytes - _reserved_bytes(gpu, shape, options)
     token_bytes = _kv_bytes(shape, options)
     cache_bytes = usable_bytes - shape.total_bytes / options.tp
     state_bytes = shape.architecture.state_bytes / options.tp
@@ -186,7 +187,7 @@ def _capacity(description: str, gpu: Gpu, shape: ModelShape, options: Options) -
         cache_bytes = max(options.kv_cache_memory_bytes, min_bytes)
     elif cache_bytes < min_bytes:
         cause = f"{shape.total_bytes / _GIB:.0f} GiB of weights leave no KV cache on {options.tp} x {gpu.memory_gib:.0f} GiB"
-        tp = next((tp for tp in (2, 4, 8, 16, 32) if tp > options.tp and shape.total_bytes < 0.9 * tp * usable_bytes), 64)
+        tp = next((tp for tp in (2, 4, 8, 16, 32) if tp > options.tp and shape.total_bytes < 0.85 * tp * usable_bytes), 64)
         question = "How many GPUs does one engine use, and is the model quantised?"
         advice = f"{question} Add for example :tp={tp} or :quantization=int4"
         free_bytes = memory_bytes - shape.total_bytes / options.tp
