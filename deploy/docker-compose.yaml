@@ -67,7 +67,7 @@ services:
       node-a: {condition: service_healthy}
 
   vllm:
-    image: vllm/vllm-openai:${VLLM_TAG:-v0.32.0} # the release whose CPU build the tests run
+    image: vllm/vllm-openai:${VLLM_TAG:-v0.36.0} # the latest release that a node knows
     profiles: [gpu]
     restart: unless-stopped
     # use the fake engines' model name, so that any node can execute any request; the model's full context exceeds an L4

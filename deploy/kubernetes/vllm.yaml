@@ -33,7 +33,7 @@ spec:
       terminationGracePeriodSeconds: 110 # preStop, plus --shutdown-timeout, plus time to exit
       containers:
         - name: vllm
-          image: vllm/vllm-openai:v0.32.0 # the release whose CPU build the tests run
+          image: vllm/vllm-openai:v0.36.0 # the latest release that a node knows
           args:
             - Qwen/Qwen3-8B
             - --max-model-len=8192 # the model's full context exceeds an L4

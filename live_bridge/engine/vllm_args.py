@@ -14,12 +14,15 @@ from live_bridge.errors import UserError
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import EngineProfile
 
+DEFAULT_BLOCK_TOKENS = 64
+"""Of --block-size on GPUs since vLLM 0.34. A running engine's metrics correct the estimate."""
 _SUFFIXES = {"k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12, "K": 2**10, "M": 2**20, "G": 2**30, "T": 2**40}
 _ALIASES = {
     "-tp": "--tensor-parallel-size", "-pp": "--pipeline-parallel-size", "-pcp": "--prefill-context-parallel-size",
     "-dcp": "--decode-context-parallel-size", "-dp": "--data-parallel-size", "-dpl": "--data-parallel-size-local",
     "-dpn": "--data-parallel-rank", "-dpr": "--data-parallel-start-rank", "-dph": "--data-parallel-hybrid-lb",
     "-dpe": "--data-parallel-external-lb", "-n": "--nnodes", "-ep": "--enable-expert-parallel", "-q": "--quantization",
+    "-asc": "--api-server-count",
     "-sc": "--speculative-config", "-ac": "--attention-config", "--device-memory-utilization": "--gpu-memory-utilization",
 }  # fmt: skip
 _OPTIONS = {
@@ -28,6 +31,8 @@ _OPTIONS = {
     "--async-scheduling", "--no-async-scheduling", "--enable-sleep-mode", "--no-enable-sleep-mode", "--enable-cumem-allocator",
     "--no-enable-cumem-allocator", "--enforce-eager", "--dtype", "--no-enable-chunked-prefill", "--hf-overrides", "--revision",
     "--load-format", "--language-model-only", "--cpu-offload-gb", "--max-num-active-seqs", "--scheduling-policy",
+    "--performance-mode", "--enable-extensible-kv-cache", "--no-enable-extensible-kv-cache", "--enable-elastic-ep",
+    "--no-enable-elastic-ep",
 }  # fmt: skip
 """Those that we read. vLLM accepts any beginning of a name that fits only one option."""
 _FLAG = re.compile(r"--?[A-Za-z]")
@@ -69,7 +74,7 @@ def with_defaults(defaults: Sequence[str], args: Sequence[str]) -> list[str]:
     flag = ""
     for word in defaults:
         if _FLAG.match(word):
-            flag = word.partition("=")[0]
+            flag = flags([word])[0].replace("--no-", "--")
         if flag not in in_file:
             kept.append(word)
     return [*kept, *args]
@@ -92,6 +97,8 @@ def _parse(args: Sequence[object]) -> dict[str, str]:
 
 
 def _full_name(name: str) -> str:
+    """Spell `--disable-X` as `--no-enable-X`, which means the same."""
+    name = re.sub("^--disable-", "--no-enable-", name)
     matches = [known for known in _OPTIONS if known.startswith(name)]
     if len(matches) == 1:
         name = matches[0]
@@ -149,11 +156,12 @@ def with_scheduler_args(profile: EngineProfile, args: Sequence[object]) -> Engin
     """Apply the arguments whose effect does not depend on the model. Each data-parallel rank has its own batch and KV cache."""
     is_async = switch(args, "async-scheduling")
     ranks = data_parallel_ranks(args)
-    kv_tokens = ranks * (option(args, "--num-gpu-blocks-override") or 0) * (option(args, "--block-size") or BLOCK_TOKENS)
+    kv_tokens = ranks * (option(args, "--num-gpu-blocks-override") or 0) * (option(args, "--block-size") or DEFAULT_BLOCK_TOKENS)
+    scale = 2 if option_text(args, "--performance-mode") == "throughput" else 1  # of the limits that no argument sets
     return replace(
         profile,
-        max_num_seqs=ranks * (running_limit(args) or profile.max_num_seqs),
-        max_num_batched_tokens=int(option(args, "--max-num-batched-tokens") or profile.max_num_batched_tokens),
+        max_num_seqs=ranks * (running_limit(args) or scale * profile.max_num_seqs),
+        max_num_batched_tokens=int(option(args, "--max-num-batched-tokens") or scale * profile.max_num_batched_tokens),
         kv_blocks=int(kv_tokens // BLOCK_TOKENS or profile.kv_blocks),
         async_scheduling=profile.async_scheduling if is_async is None else int(is_async),
     )

@@ -2,13 +2,14 @@
 
 import argparse
 import asyncio
+import json
 import os
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Awaitable, Callable, Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
 from contextlib import chdir, suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from functools import cache, partial
 from itertools import pairwise, product
 from pathlib import Path
@@ -135,25 +136,43 @@ async def examine(settings: NodePlan, given: Container[str] = ()) -> int:
                 lines = [line for line in lines if line[0] != "ok"] + warnings
             for verdict, text in lines:
                 sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
+    sys.stdout.writelines(f"{'engine':<7} {'warn':<6} {text}\n" for text in doctor.release_warnings())
     return status
 
 
-def _check_sharing(host: hardware.Hardware, gpu: hardware.Gpu, engines: list[EngineSettings]) -> None:
-    """Refuse launched engines that may run on this GPU at once, and together need more than its memory."""
-    labels = []
-    shares: dict[object, float] = {}
-    for engine in engines:
-        args = [*map(str, engine.launch_args)]
-        with suppress(UserError):  # that engine's own check reports it
-            if engine.launch_model and gpu in host.default_placement(args).gpus:
-                labels.append(engine.label)
-                group = engine.identity if engine.gpu is None else engine.gpu  # its engines take turns
-                shares[group] = max(shares.get(group, 0.0), hardware.memory_share(args))
-    if len(shares) > 1 and (total := sum(shares.values())) >= 1.0:
+@dataclass(frozen=True)
+class _Launch:
+    """An engine with `launch_model`, on one of its GPUs."""
+
+    engine: EngineSettings
+    held_gib: float  # while it runs
+    needed_gib: float  # free, for its start
+
+    @property
+    def group(self) -> object:
+        """Engines of one group take turns."""
+        return self.engine.identity if self.engine.gpu is None else self.engine.gpu
+
+
+def _check_sharing(gpu: hardware.Gpu, launches: list[_Launch]) -> None:
+    """Refuse engines on one GPU unless each can start, or wake, after all the others."""
+    sleepers = [one for one in launches if one.engine.release == "sleep"]
+    if len(sleepers) > 1 and (greedy := [one.engine.label for one in sleepers if one.held_gib >= gpu.total_gib]):
         raise UserError(
-            f"the engines {', '.join(labels)} would take {total:.0%} of {gpu.label}; give each a card "
-            "with `launch_args: [--device-ids, N]`, lower --gpu-memory-utilization, or let them take turns with the same `gpu`, "
-            "which is only a name and selects no card"
+            f"{', '.join(greedy)} would take all free memory of {gpu.label}, and could not wake, since another engine keeps some "
+            "while it sleeps; add `--gpu-memory-utilization 0.85` or less to launch_args"
+        )
+    held_gib = {one.group: max(other.held_gib for other in launches if other.group == one.group) for one in launches}
+    if len(held_gib) < 2:
+        return
+    total_gib = sum(held_gib.values())
+    needed_gib = max(total_gib - held_gib[one.group] + one.needed_gib for one in launches)
+    if round(total_gib, 3) > round(gpu.total_gib, 3) or needed_gib > gpu.free_gib:
+        raise UserError(
+            f"the engines {', '.join(one.engine.label for one in launches)} would take {total_gib / gpu.total_gib:.0%} of "
+            f"{gpu.label}, and need {max(total_gib, needed_gib):.1f} GiB where {gpu.free_gib:.1f} are free; give each a card with "
+            "`launch_args: [--device-ids, N]`, give each a smaller --gpu-memory-utilization, or let them take turns with the same "
+            "`gpu`, which is only a name and selects no card"
         )
 
 
@@ -185,6 +204,7 @@ class Doctor:
         self._status: dict[str, Any] | None = None  # of the running node
         self._ledger_url = settings.ledger.url
         self._detect = cache(hardware.detect)
+        self._vllm_versions: set[str] = set()
 
     async def node(self) -> str:
         """Find the running node."""
@@ -299,17 +319,36 @@ class Doctor:
                 raise UserError(f"release is sleep, but its command lacks --enable-sleep-mode; {SLEEP_ADVICE}")
             return "the node will start it"
         host = self._detect(engine.python)
+        self._vllm_versions.add(host.version)
         host.check_build()
         args = [*map(str, engine.launch_args)]
         placement = host.default_placement(args)
         for gpu in placement.gpus:
-            _check_sharing(host, gpu, [one.engine for one in self._settings.per_engine()])
+            _check_sharing(gpu, [*self._launches_on(gpu)])
         host.check_launch(engine.launch_model, args, placement)
         if host.gpus and _lacks_sleep_flag(engine, args):
             raise UserError(f"release is sleep, but launch_args lacks --enable-sleep-mode; {SLEEP_ADVICE}")
         if engine.release == "sleep" and os.environ.get("VLLM_SERVER_DEV_MODE", "0") == "0":
             raise CheckWarning("release is sleep, which needs VLLM_SERVER_DEV_MODE=1 in the node's environment; it is not set here")
         return f"the node will start it, with vLLM {host.version} on {placement.label if host.gpus else host.platform}"
+
+    def _launches_on(self, gpu: hardware.Gpu) -> Iterator[_Launch]:
+        for engine in (one.engine for one in self._settings.per_engine()):
+            if engine.launch_model and gpu.total_gib:
+                with suppress(UserError):  # that engine's own check reports it
+                    host, model, args = self._detect(engine.python), engine.launch_model, [*map(str, engine.launch_args)]
+                    if any(gpu.id == one.id for one in host.default_placement(args).gpus):
+                        yield _Launch(engine, host.held_gib(model, args, gpu), host.needed_gib(model, args, gpu))
+
+    def release_warnings(self) -> list[str]:
+        """Name the releases of vLLM that the checks have found, if they are newer than this node."""
+        known = ".".join(map(str, hardware.KNOWN_VLLM))
+        return [
+            f"vLLM {version} is newer than {known}, the latest release that this node knows, so it may misread that engine's "
+            f"defaults and errors; upgrade the node, or install vLLM {known}"
+            for version in sorted(self._vllm_versions)
+            if hardware.release_of(version) > hardware.KNOWN_VLLM
+        ]
 
     async def aliases(self) -> str:
         """Compare the aliases with the models that the engines list, or listed when they last ran."""
@@ -350,6 +389,10 @@ class Doctor:
 
     async def _describe_engine(self, settings: NodePlan, monitor: EngineMonitor) -> str:
         """Check an engine that answers."""
+        if monitor.adapter.kind == "vllm":
+            with suppress(OSError, ValueError, LookupError, TypeError):  # a proxy may hide that page
+                _, page = await monitor.ask(monitor.root + monitor.adapter.version_path)
+                self._vllm_versions.add(ascii(json.loads(page)["version"]).strip("'")[:40])
         if monitor.api.fault:
             raise UserError(str(monitor.error))
         if monitor.error:

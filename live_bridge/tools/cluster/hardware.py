@@ -32,18 +32,23 @@ from live_bridge.engine.vllm_args import (
     option_text,
     parallel_size,
     running_limit,
+    switch,
 )
 from live_bridge.errors import UserError
 from wwwserve.conf import ConfigError
 from wwwserve.errors import warn_once
 from wwwserve.hardware.checkpoint import read_checkpoint
 from wwwserve.hardware.model_shape import names_experts, read_shape
-from wwwserve.hardware.roofline import MEMORY_UTILIZATION, Parallelism
+from wwwserve.hardware.roofline import MEMORY_MARGIN_GIB, Parallelism
 
+KNOWN_VLLM = (0, 36)
+"""The latest release whose defaults and errors the node knows."""
 INSTALL = (
     f"run `make vllm` in a clone, and give {MADE_PYTHON} as --python or engine.python. "
-    "Without a clone, run `pip install 'vllm>=0.32,<0.33'` in a new virtual environment"
+    f"Without a clone, run `pip install 'vllm=={KNOWN_VLLM[0]}.{KNOWN_VLLM[1]}.*'` in a new virtual environment"
 )
+MEMORY_UTILIZATION = 0.92
+"""vLLM's default, unless it sizes the KV cache by the memory that is free."""
 MEMORY_SHARE = 0.9
 """Of a GPU, for all engines that share it."""
 CPU_ENVIRONMENT = {
@@ -212,26 +217,58 @@ class Hardware:
         elif option_text(args, "--linear-backend") in ("", "auto", "deep_gemm"):
             raise UserError(f"{cause}; {advice}, or set VLLM_USE_DEEP_GEMM=0 instead of {wanted}")
 
+    def sizes_cache_by_free_memory(self, args: Sequence[str]) -> bool:
+        """Return whether vLLM uses its extensible KV cache. A share of memory is then only a cap, and need not be free."""
+        is_fixed = option(args, "--kv-cache-memory-bytes") or option(args, "--num-gpu-blocks-override")
+        is_off = switch(args, "enable-extensible-kv-cache") is False or switch(args, "enable-elastic-ep")
+        return self.platform in ("cuda", "rocm") and release_of(self.version) >= (0, 34) and not (is_fixed or is_off)
+
+    def memory_share(self, args: Sequence[str]) -> float:
+        """Return --gpu-memory-utilization, or its default in this release."""
+        return memory_share(args, 1.0 if self.sizes_cache_by_free_memory(args) else MEMORY_UTILIZATION)
+
+    def held_gib(self, model: str, args: Sequence[str], gpu: Gpu) -> float:
+        """Return the memory to set aside for an engine on one of its GPUs. A cache of a stated size may exceed the share."""
+        cache_gib = _stated_cache_gib(args)
+        return max(self.memory_share(args) * gpu.total_gib, cache_gib and cache_gib + _min_weight_gib(model, args))
+
     def check_memory(self, model: str, args: Sequence[str], placement: Placement) -> None:
         """Refuse a model whose folder is missing, or for which the GPUs are occupied or too small."""
         if model.startswith(("/", ".")) and not Path(model).exists():
             raise UserError(f"{model}: does not exist; name the folder of a model, or a model of the Hugging Face Hub")
-        share = memory_share([*placement.args_beside(args), *args])
-        for gpu in placement.gpus:
-            if gpu.free_gib < (needed_gib := share * placement.sharers * gpu.total_gib):
-                raise UserError(
-                    f"{gpu.label}: vLLM needs {needed_gib:.1f} GiB of GPU memory, but {gpu.free_gib:.1f} are free; "
-                    "end the processes that `nvidia-smi` lists, set CUDA_VISIBLE_DEVICES, or lower --gpu-memory-utilization"
-                )
-        if option(args, "--kv-cache-memory-bytes"):  # vLLM then does not keep to its share
-            share = 1.0 / placement.sharers
-        room_gib = share * len(placement.gpus) * min((gpu.total_gib for gpu in placement.gpus), default=0.0)
-        may_shrink = any(flag.startswith(_MAY_SHRINK_WEIGHTS) for flag in flags(args))
-        if room_gib and not may_shrink and (weights_gib := len(placement.gpus) * _weight_gib_per_gpu(model, args)) > room_gib:
+        gpus = [gpu for gpu in placement.gpus if gpu.total_gib]
+        if not gpus:
+            return
+        args = [*placement.args_beside(args), *args]
+        share = 1.0 / placement.sharers if _stated_cache_gib(args) else self.memory_share(args)  # a stated cache ignores the share
+        room_gib = share * len(gpus) * min(gpu.total_gib for gpu in gpus)
+        if (weights_gib := len(gpus) * _min_weight_gib(model, args)) > room_gib:
             raise UserError(
                 f"{model}: its weights need {weights_gib:.1f} GiB, but an engine on {placement.label} has {room_gib:.1f}; "
                 "choose a smaller model, or split it with --tensor-parallel-size: each data-parallel rank holds a copy"
             )
+        for gpu in gpus:
+            needed_gib = self.needed_gib(model, args, gpu) + (placement.sharers - 1) * self.held_gib(model, args, gpu)
+            if gpu.free_gib < needed_gib:
+                advice = "lower --gpu-memory-utilization" + (" and --kv-cache-memory-bytes" if _stated_cache_gib(args) else "")
+                if self.sizes_cache_by_free_memory(args) and placement.sharers == 1:
+                    advice = "choose a smaller model"
+                raise UserError(
+                    f"{gpu.label}: vLLM needs {needed_gib:.1f} GiB of GPU memory, but {gpu.free_gib:.1f} are free; "
+                    f"end the processes that `nvidia-smi` lists, set CUDA_VISIBLE_DEVICES, or {advice}"
+                )
+
+    def needed_gib(self, model: str, args: Sequence[str], gpu: Gpu) -> float:
+        """Return the free memory without which an engine certainly fails to start on one of its GPUs."""
+        if not self.sizes_cache_by_free_memory(args):
+            return self.held_gib(model, args, gpu)
+        return _min_weight_gib(model, args) + MEMORY_MARGIN_GIB * (2 if self.platform == "rocm" else 1)
+
+
+def release_of(version: str) -> tuple[int, ...]:
+    """Return the major and minor number of a version of vLLM; () if it has none, as in a build named `dev`."""
+    numbers = re.match(r"(\d{1,9})\.(\d{1,9})", version)
+    return tuple(map(int, numbers.groups())) if numbers else ()
 
 
 def _why_flashinfer(capability: tuple[int, ...], args: Sequence[str]) -> str:
@@ -246,7 +283,14 @@ def _why_flashinfer(capability: tuple[int, ...], args: Sequence[str]) -> str:
     return "by default on this card" if capability[0] == 10 and dtype in ("auto", "float16", "bfloat16") else ""
 
 
-def _weight_gib_per_gpu(model: str, args: Sequence[str]) -> float:
+def _stated_cache_gib(args: Sequence[str]) -> float:
+    return (option(args, "--kv-cache-memory-bytes") or 0.0) / 2**30
+
+
+def _min_weight_gib(model: str, args: Sequence[str]) -> float:
+    """On each GPU; 0 if an argument may shrink the weights."""
+    if any(flag.startswith(_MAY_SHRINK_WEIGHTS) for flag in flags(args)):
+        return 0.0
     try:
         expert_share = read_shape(model).expert_share
     except ConfigError:  # assume the best
@@ -361,8 +405,8 @@ def nvidia_gpus() -> dict[str, Gpu]:
     return gpus
 
 
-def memory_share(args: Sequence[object]) -> float:
-    return option(args, "--gpu-memory-utilization") or MEMORY_UTILIZATION
+def memory_share(args: Sequence[object], default: float = MEMORY_UTILIZATION) -> float:
+    return option(args, "--gpu-memory-utilization") or default
 
 
 def parallelism(args: Sequence[object]) -> Parallelism:

@@ -15,7 +15,7 @@ import yaml
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.fake.server import FakeEngineServer
-from live_bridge.engine.process import SERVER_MODULE
+from live_bridge.engine.process import CLI_MODULE
 from live_bridge.http.server import HttpServer
 
 ROOT = Path(__file__).parents[3]
@@ -23,7 +23,7 @@ CARD = "NVIDIA H100 80GB HBM3"
 PROFILE = replace(load_profile("cpu_tiny"), max_num_seqs=2)
 
 
-def install(folder, monkeypatch, gpus, platform="cuda", free_mib=81000):
+def install(folder, monkeypatch, gpus, platform="cuda", free_mib=81000, version="0.32.0"):
     """Put nvidia-smi on the PATH, and return the Python that has vLLM."""
     site = folder / "venv/lib/python3/site-packages"
     namespace = "from types import SimpleNamespace as S\n"
@@ -35,10 +35,11 @@ def install(folder, monkeypatch, gpus, platform="cuda", free_mib=81000):
         folder / "venv/pyvenv.cfg": "",
         folder / "venv/bin/python": f'#!/bin/sh\nPYTHONPATH={site}:{ROOT} exec {sys.executable} "$@"\n',
         site / "torch.py": f"{namespace}cuda = S({cuda})",
-        site / "vllm/__init__.py": "__version__ = '0.32.0'",
+        site / "vllm/__init__.py": f"__version__ = {version!r}",
+        site / "vllm.egg-info": f"Name: vllm\nVersion: {version}\n",
         site
         / "vllm/platforms.py": f"{namespace}current_platform = S(device_type={device!r}, is_rocm=lambda: {platform == 'rocm'})",
-        site / f"{SERVER_MODULE.replace('.', '/')}.py": f"from {__name__} import serve\nserve({str(folder)!r})",
+        site / f"{CLI_MODULE.replace('.', '/')}.py": f"from {__name__} import serve\nserve({str(folder)!r})",
     }
     for file, text in files.items():
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -61,7 +62,7 @@ def launches(folder):
 
 def serve(folder):
     parser = argparse.ArgumentParser(allow_abbrev=False)
-    for name in ("--port", "--model", "--gpu-memory-utilization"):
+    for name in ("command", "model", "--port", "--gpu-memory-utilization"):
         parser.add_argument(name)
     args, _ = parser.parse_known_args()
     gpu = os.environ.get("CUDA_VISIBLE_DEVICES")

@@ -11,6 +11,8 @@ import pytest
 from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
+from live_bridge.config import load_profile
+from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.engine.process import environment_of
 from live_bridge.errors import UserError
 from live_bridge.node.deployment.setup import node_settings
@@ -125,24 +127,76 @@ def test_cards_that_cuda_counts_in_another_order_are_matched_by_uuid(tmp_path, m
 
 
 @pytest.mark.parametrize(
-    ("first", "second", "text"),
+    ("version", "free_gib", "args", "refusal"),
     [
-        ({"gpu": 0}, {"gpu": 1}, "184% of GPU 0"),
-        ({"launch_args": ["--device-ids=1"]}, {"launch_args": ["--device-ids=GPU-1"]}, "184% of GPU 1"),
-        ({}, {"launch_args": ["--device-ids", 1]}, "will start it"),
-        ({"gpu": 0}, {"gpu": 0}, "will start it"),
-        ({}, {"launch_args": ["--gpu-memory-utilization", 0.05]}, "will start it"),
+        ("0.33.0", 21, "", "needs 22.1 GiB"),
+        ("0.34.0", 21, "", ""),
+        ("0.36.0", 21, "--gpu-memory-utilization 0.95", ""),
+        ("0.36.0", 16.5, "", "needs 17.0 GiB"),
+        ("0.36.0", 24, "--gpu-memory-utilization 0.6", "its weights need"),
+        ("0.36.0", 21, "--disable-extensible-kv-cache", "needs 22.1 GiB"),
+        ("0.36.0", 21, "--num-gpu-blocks-override 100", "needs 22.1 GiB"),
+        ("0.36.0", 21, "--kv-cache-memory-bytes 2G", "needs 22.1 GiB"),
+        ("0.36.0", 21, "--kv-cache-memory-bytes 2G --gpu-memory-utilization 0.1", ""),
+        ("0.36.0", 21, "--kv-cache-memory-bytes 6G --gpu-memory-utilization 0.1", "needs 22.0 GiB"),
     ],
 )
-async def test_doctor_finds_engines_that_would_overfill_one_gpu(tmp_path, monkeypatch, capsys, first, second, text):
+def test_the_free_memory_that_a_start_needs_depends_on_release_and_arguments(monkeypatch, version, free_gib, args, refusal):
+    monkeypatch.setattr(hardware, "_weight_bytes", lambda _: 16 * 2**30)
+    host = hardware.Hardware("python", version, "cuda", (hardware.Gpu("0", "a card", 24, free_gib),))
+    with pytest.raises(UserError, match=refusal) if refusal else nullcontext():
+        host.check_memory("m", args.split(), host.place(0, 1))
+
+
+def share(value, **settings):
+    return {"launch_args": ["--gpu-memory-utilization", value], **settings}
+
+
+ASLEEP = {"gpu": 0, "release": "sleep"}
+
+
+@pytest.mark.parametrize(
+    ("version", "first", "second", "text"),
+    [
+        ("0.32.0", {"gpu": 0}, {"gpu": 1}, "184% of GPU 0"),
+        ("0.32.0", {"launch_args": ["--device-ids=1"]}, {"launch_args": ["--device-ids=GPU-1"]}, "184% of GPU 1"),
+        ("0.32.0", {}, share(0.05), "will start it"),
+        ("0.32.0", {}, share(0.07), "99% of GPU 0"),
+        ("0.36.0", {}, share(0.05), "105% of GPU 0"),
+        ("0.36.0", share(0.5), share(0.5), "will start it"),
+        ("0.36.0", {}, {"launch_args": ["--device-ids", 1]}, "will start it"),
+        ("0.36.0", {"gpu": 0}, ASLEEP | {"launch_args": ["--enable-sleep-mode"]}, "will start it"),
+        ("0.36.0", ASLEEP, share(0.8, **ASLEEP), "all free memory of GPU 0"),
+        ("0.37.1", {"gpu": 0}, {"gpu": 0}, "warn   vLLM 0.37.1 is newer than"),
+    ],
+)
+async def test_doctor_finds_engines_that_would_overfill_one_gpu(tmp_path, monkeypatch, capsys, version, first, second, text):
+    gpus = tuple(hardware.Gpu(str(number), "a card", 80, 79, f"GPU-{number}") for number in range(2))
+    monkeypatch.setattr(hardware, "detect", lambda python: hardware.Hardware(python, version, "cuda", gpus))
+    monkeypatch.setenv("VLLM_SERVER_DEV_MODE", "1")
     own, *ports = reserve_ports(3)
     engines = [
         {"url": f"http://127.0.0.1:{port}", "launch_model": "m"} | one for port, one in zip(ports, (first, second), strict=True)
     ]
-    settings = {"engines": engines, "engine.python": gpu_host.install(tmp_path, monkeypatch, 2), "engine.release": "stop"}
+    settings = {"engines": engines, "engine.release": "stop"}
     settings |= {"listen": f"127.0.0.1:{own}", "data_dir": str(tmp_path), "policy": "paper"}
     assert await doctor.examine(node_settings(None, settings)) == int("GPU" in text)
     assert text in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("version", "is_named"), [("0.36.2", False), ("1.0.0rc1", True), ("dev", False)])
+async def test_doctor_names_a_running_release_that_is_newer_than_it_knows(tmp_path, capsys, version, is_named):
+    engine = FakeEngineServer(load_profile("cpu_tiny"), Clock(), "m")
+
+    async def answer(request, response):
+        if request.path != "/version":
+            return await engine.handle(request, response)
+        return response.send(200, [], json.dumps({"version": version}).encode())
+
+    async with serving(answer) as (_, url):
+        settings = {"engine.url": url, "engine.kind": "vllm", "listen": f"127.0.0.1:{reserve_ports(1)[0]}"}
+        assert await doctor.examine(node_settings(None, settings | {"data_dir": str(tmp_path), "policy": "paper"})) == 0
+    assert (f"vLLM {version} is newer" in capsys.readouterr().out) == is_named
 
 
 @pytest.mark.e2e
