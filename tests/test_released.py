@@ -14,7 +14,7 @@ import socket
 import subprocess
 import sys
 import tarfile
-from contextlib import AbstractContextManager, ExitStack, redirect_stdout
+from contextlib import AbstractContextManager, ExitStack, closing, redirect_stdout
 from itertools import permutations, product
 from operator import attrgetter
 from pathlib import Path
@@ -30,6 +30,7 @@ import yaml
 from live_bridge.api.owner_key import owner_key
 from live_bridge.cli import main
 from live_bridge.config import load_terms
+from live_bridge.engine import learner
 from live_bridge.errors import SettingsError
 from live_bridge.identity import load as load_identity
 from live_bridge.network.joining import restore_agreed_settings, roster_terms
@@ -39,16 +40,19 @@ from live_bridge.node.deployment.protections import check_protections
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.stored_settings import stored_overrides
 from live_bridge.scheduler import event_log
-from live_bridge.scheduler.log_format import read_lines
+from live_bridge.scheduler.log_format import RULES_REVISION, read_lines
 from live_bridge.tools.cluster.local_cluster import reserve_ports
+from live_bridge.trade.books import Books
 from tests.releases import RELEASED, RELEASES, ROOT
 from tests.serve import any_answer_engine, eventually, get, serve, served_by
 from wwwserve import RunConfig, configure, exploit, load, scenario, train
+from wwwserve.agents.benchmark.run import main as benchmark_command
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.exploit.run import _target_of
 from wwwserve.agents.policies.registry import total_steps
 from wwwserve.agents.training.cli import main as train_command
+from wwwserve.agents.training.run import train_in
 from wwwserve.conf import flatten, read_yaml
 from wwwserve.envs.demand import traces
 from wwwserve.plan import node_folder
@@ -131,9 +135,13 @@ def test_a_command_reads_a_stopped_nodes_folder(release: Path, case: str, expect
 
 
 @each_of("logs")
-def test_an_event_log_is_read_whole_and_replay_names_its_release(release: Path, case: str, expected: int, request) -> None:
+def test_an_event_log_replays_or_is_read_whole_and_names_its_release(release: Path, case: str, expected: int, request) -> None:
     version = request.node.callspec.params["release"].replace("0.2.0", "0.1.0")  # which is how 0.2.0 called itself
-    assert f": {expected} events read, and not replayed: wwwserve {version} " in live_bridge("replay", case)
+    output = live_bridge("replay", case)
+    if next(event_log.read(Path(case))).get("rules_revision") == RULES_REVISION:
+        assert f": {expected} events, the same commands" in output
+    else:
+        assert f": {expected} events read, and not replayed: wwwserve {version} " in output
 
 
 @data_of(*RELEASES)
@@ -970,12 +978,17 @@ def with_key(url, user, body=None):
 
 
 @data_of("0.18.0")
-@pytest.mark.xdist_group("network of 0.18.0")
-def test_the_network_of_0_18_0_restarts_with_its_terms_and_protections_and_trades(release):
+def test_a_keeper_names_each_protection_that_its_settings_have_lost(release):
     with pytest.raises(SettingsError) as refusal:
         check_protections(node_settings(Path("ann.yaml"), {}), ())
     named = {line.partition(":")[0] for line in str(refusal.value).splitlines()}
     assert named == {setting.partition("=")[0] for setting in PROTECTIONS_OF_ANN}
+
+
+@data_of("0.18.0")
+@pytest.mark.slow
+@pytest.mark.xdist_group("network of 0.18.0")
+def test_the_network_of_0_18_0_restarts_with_its_terms_and_protections_and_trades(release):
     with node("--config=ann.yaml", *PROTECTIONS_OF_ANN) as ann, node("--config=bob.yaml") as bob:
         assert get(with_key(f"{ann}/usage", "alice"))["key"] == "alice"
         status = status_for_owner(ann, "ann")
@@ -1010,7 +1023,8 @@ def test_doctor_tells_a_keeper_what_an_amendment_would_change(release):
 
 
 @data_of(*list(RELEASES)[5:])  # those with an open market
-def test_every_network_keeps_its_terms_also_where_market_is_open(release):
+def test_every_network_keeps_its_terms_also_where_market_is_open(release, request):
+    has_standby = request.node.callspec.params["release"] == "0.19.0"
     for folder in (file.parent for file in release.glob("*/description.json")):
         if has_left(folder):
             continue
@@ -1020,7 +1034,7 @@ def test_every_network_keeps_its_terms_also_where_market_is_open(release):
             (folder / "peers").touch()
         for given in {}, {"market": "open"}:
             terms = node_settings(None, {"data_dir": str(folder), "engine.kind": "fake"} | given).terms
-            assert terms.standby == 0, folder
+            assert terms.standby == int(has_standby), folder
             assert given or not is_member or roster_terms(terms) == read_yaml(folder / "terms.yaml")
 
 
@@ -1060,19 +1074,21 @@ def test_a_node_remembers_that_its_owner_has_opened_it(release, monkeypatch):
         assert eventually(served_by, url)
 
 
+class FirstUpdateError(BaseException):
+    """Ends a training with its step and learning rate. Hydra would turn an Exception into an exit."""
+
+
+def stop_at_first_update(figures, step):
+    if "learner/learning_rate" in figures:
+        raise FirstUpdateError(step, figures["learner/learning_rate"])
+
+
 @data_of("0.18.0")
 @trains
 def test_a_run_of_the_default_node_continues_with_all_its_settings(release):
-    class FirstUpdateError(Exception):
-        pass
-
-    def stop(figures, step):
-        if "learner/learning_rate" in figures:
-            raise FirstUpdateError(step, figures["learner/learning_rate"])
-
     before = dict(flatten(read_yaml(Path("runs/node/config.yaml"))))
     with pytest.raises(FirstUpdateError) as update:
-        train(configure(RunConfig, ["resume=runs/node"]), release / "more", watch=stop)
+        train(configure(RunConfig, ["resume=runs/node"]), release / "more", watch=stop_at_first_update)
     step, rate = update.value.args
     assert step > 10_752 and rate == pytest.approx(0.002366, abs=1e-6)
     after = dict(flatten(read_yaml(Path("more/config.yaml"))))
@@ -1143,6 +1159,110 @@ def test_a_stopped_search_for_responses_continues(release):
     assert constant["test"] == market.scores(constant["chosen"])["test"]
     assert {file: file.read_bytes() for file in before} == before
     assert (folder / "ppo/ppo.log").read_text().count(" 1,024 of ") == 1, "the first update is not repeated"
+
+
+def standby_accounts(folder):
+    """Return the credits that are due, by peer and by whether that peer owes them."""
+    with closing(Books(Path(folder))) as books:
+        return {(peer[:8], is_sale): round(due, 6) for (peer, is_sale), due in books.standby_accounts().items() if due}
+
+
+@data_of("0.19.0")
+def test_the_books_keep_the_standby_charges_that_are_due(release):
+    assert standby_accounts("ann") == {("7ce3b074", True): 9.641344, ("09a33aa0", True): 5.958776}
+    assert standby_accounts("bob").items() >= {("d55aed6c", False): 8.309713, ("09a33aa0", True): 0.933607}.items()
+
+
+@data_of("0.19.0")
+def test_a_member_restarts_with_its_keys_and_pays_the_standby_charge_that_was_due(release):
+    def code_for(user, path):
+        try:
+            with urlopen(with_key(f"{bob}{path}", user)) as reply:
+                return reply.status
+        except HTTPError as error:
+            with error:
+                return error.code
+
+    def seller():
+        body = {"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}
+        with urlopen(with_key(f"{bob}/v1/chat/completions", "alice", body)) as reply:
+            reply.read()
+        return reply.headers["x-served-by"][:8]
+
+    with node("--config=ann.yaml"), node("--config=bob.yaml") as bob:
+        for path in "/status", "/metrics":
+            assert [code_for(user, path) for user in ("operator", "alice", "carol", "dave")] == [200, 403, 403, 401]
+        assert get(with_key(f"{bob}/usage", "alice2"))["key"] == "alice"
+        status = get(with_key(f"{bob}/status", "operator"))
+        assert (status["id"][:8], status["trade"]["owed"]) == ("7ce3b074", -51.175338)
+        live_bridge("pause", "--data-dir=bob")
+        # the host asks for the charge once gossip has told it the member's standing
+        assert eventually(lambda: seller() == "d55aed6c" and statement_totals("bob", "standby_paid")[0] > 70.791073 + 8.3)
+
+
+@data_of("0.19.0")
+def test_a_plan_reads_compressed_event_logs(release):
+    requests = node_folder.read(Path("bob"), None)[0].requests
+    assert (len(requests), requests["output_tokens"].sum()) == (277, 13_915)
+    assert np.ptp(requests["arrival_s"]) == pytest.approx(1954, abs=1)
+
+
+@data_of("0.19.0")
+def test_a_node_finds_the_profile_that_it_has_learned(release):
+    assert learner.saved(node_settings(Path("desk.yaml"), {})).weight_read_s == 0.012
+
+
+@data_of("0.19.0")
+def test_a_finished_search_with_stored_settings_shows_its_gain_and_searches_nothing(release, capfd):
+    result = exploit_of_ppo_node("runs/search", "effort=0.002")
+    assert "done: " not in capfd.readouterr().err
+    assert (round(result.gain.point), round(result.staying)) == (-5, 786)
+    assert result.searches[0].best() == "continued"
+
+
+@data_of("0.19.0")
+@trains
+def test_resume_auto_finds_a_renamed_run_without_its_own_files_and_continues_among_saved_responses(release, monkeypatch):
+    def train_once(run, folder, _watch, *args):
+        return train_in(run, folder, stop_at_first_update, *args)
+
+    monkeypatch.setattr("wwwserve.agents.training.cli.train_in", train_once)
+    Path("runs/auto/916af4df2ae1").rename("runs/auto/renamed")
+    Path("job.yaml").unlink()
+    Path("mine.yaml").unlink()
+    command = (
+        "resume=auto env=job.yaml preset=mine.yaml agents.steps=40960 tracking=none agents.league.weights=[3,2,1] "
+        "agents.league.pool=[tuned_pricing_rule,runs/search/ppo_node-1/best,runs/search/ppo_node-1/rule/response]"
+    )
+    with pytest.raises(FirstUpdateError) as update, patch.object(sys, "argv", ["train.py"]):
+        train_command(command.split())
+    assert update.value.args == (2048, pytest.approx(0.0028875))
+
+
+@data_of("0.19.0")
+def test_a_benchmark_keeps_the_entries_that_store_their_settings_and_refuses_other_settings(release, monkeypatch, capsys):
+    monkeypatch.setattr("wwwserve.agents.evaluation.plots.draw_figure", lambda *_: None)
+    entries = {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")}
+    args = ["benchmark=scores.yaml", "workers=1"]
+    assert benchmark_command(args) == 0
+    assert re.search(r"(?s)`ppo_node` .* 2,912 .*`small`, 2 runs .* 2,162 ", capsys.readouterr().out)
+    task = Path("scores.yaml")
+    task.write_text(task.read_text().replace("market=open", "market=open, env.reward.gpu_cost=123"))
+    assert benchmark_command(args) == 2
+    assert "env.reward.gpu_cost is 400.0, not 123.0" in capsys.readouterr().err
+    assert {file: file.read_bytes() for file in Path("runs/benchmark").rglob("*.json")} == entries
+
+
+@data_of("0.19.0")
+@pytest.mark.usefixtures("without_figures")
+def test_an_evaluation_gives_the_same_results_by_owner(release):
+    def rewards_in(folder):
+        owners = json.loads(Path(folder, "evaluation.json").read_text())["policies"]["ppo_node"]["owners"]
+        return np.array([[owner["reward"], owner["reward_alone"]] for owner in owners])
+
+    assert evaluate.main(["policies=[./ppo_node]", "env=town.yaml", "alone=true", "seeds=2", "output=again"]) == 0
+    assert rewards_in("again") == pytest.approx(rewards_in("runs/owners"), abs=0.01)
+    assert rewards_in("again")[3] == pytest.approx([661.99, 773.5], abs=0.01)
 
 
 def test_the_market_with_quotes_plays_the_episodes_of_0_3_0() -> None:

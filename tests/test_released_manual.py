@@ -11,6 +11,7 @@ import subprocess
 import sys
 from contextlib import suppress
 from importlib.util import find_spec
+from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -19,6 +20,7 @@ import pettingzoo
 import pytest
 
 import wwwserve
+from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.releases import LAST_RELEASE, RELEASED, RELEASES, ROOT
 from tests.serve import any_answer_engine, serve
 
@@ -27,7 +29,7 @@ pytestmark = pytest.mark.e2e
 MANUAL = json.loads((RELEASED / RELEASES[LAST_RELEASE] / "manual.json").read_text("utf-8"))
 NAMES = MANUAL["api"]
 NEEDS_TORCHRL = {"wwwserve.MarketTorchEnv", "wwwserve.MarketTask"}
-ANNOUNCED_BREAKS: set[str] = {"wwwserve evaluate --suite"}
+ANNOUNCED_BREAKS: set[str] = set()
 """What CHANGELOG.md gives an upgrade step for: environment ids, commands, and changed parameters as FUNCTION(PARAMETER)."""
 LIVE_BRIDGE = sys.executable, "-m", "live_bridge"
 
@@ -137,7 +139,9 @@ def test_the_programs_run_and_write_their_files(folder, is_plain):
 
 
 @pytest.mark.parametrize("args", MANUAL["node_commands"].values())
-def test_a_node_starts_and_answers(folder, args):
+def test_a_node_starts_and_answers(folder, args, monkeypatch):
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")  # for launch_command
+    args = args.replace("23563", str(reserve_ports(1)[0]))  # its engine's port may be somebody else's
     with serve(*LIVE_BRIDGE, "serve", *shlex.split(args), "--data-dir=node") as url:
         assert ask(url, "POST /v1/chat/completions")[0] == 200
 

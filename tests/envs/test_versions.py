@@ -537,13 +537,16 @@ def test_a_model_saved_by_stable_baselines3_is_exported_and_plays_as_in_0_17_0(n
 
 AS_A_NODE = OWN_TARGET | CHECKED | {"env.size_estimator": True, "env.limits.reserve": "learned", "env.limits.make_or_buy": True}
 TOWN = {"scenario": "town.yaml"}
+TOWN_AS_A_NODE = TOWN | {"overrides": AS_A_NODE}
 DIGESTS_OF_0_18_0 = [
-    ({}, 1, "ppo_node", "fc211e597d464ab6", [3092.15, 1799.88, 24895.4]),
-    (TOWN | {"overrides": AS_A_NODE}, 2, "ppo_node", "3da9266126cfc779", [2600.4, 1297.45, 6619.3]),
+    pytest.param({}, 1, "ppo_node", "fc211e597d464ab6", [3092.15, 1799.88, 24895.4], marks=pytest.mark.slow),
+    pytest.param(TOWN_AS_A_NODE, 2, "ppo_node", "3da9266126cfc779", [2600.4, 1297.45, 6619.3], marks=pytest.mark.slow),
     ({"scenario": "./ppo_node/card.yaml"}, 3, "ppo_node", "644c578823441973", [5248.19, 2687.31, 28121.23]),
     (TOWN, 4, "runs/entropy/0*/ppo_*", "02cc0d43b7f2789d", [2393.15, 1292.4, 6641.08]),
     (TOWN, 5, "runs/finished/*/response", "617c5e8a1b0b1cea", [2064.33, 1052.23, 6211.1]),
-    (TOWN, 6, "runs/stopped/*/continued/response", "abc5f596796a5579", [1537.17, 780.56, 6246.94]),
+    pytest.param(
+        TOWN, 6, "runs/stopped/*/continued/response", "abc5f596796a5579", [1537.17, 780.56, 6246.94], marks=pytest.mark.slow
+    ),
 ]
 
 
@@ -583,6 +586,34 @@ def test_a_saved_state_hands_over_as_in_0_18_0():
     with np.load("state.npz") as state:
         env.restore(dict(state))
     assert digest_of_steps(env, drawn_actions(env)) == ("c9d6a010b5829be4", pytest.approx([632.81, 274.05, 2136.07], abs=0.05))
+
+
+def town_on(profile):
+    group = {"profiles": [profile], "cost_per_hour": 1.5, "start_s": [40, 40]}
+    return TOWN | {"overrides": {f"env.providers.0.{key}": value for key, value in group.items()}}
+
+
+SEARCH = "./runs/search/ppo_node-1"
+DIGESTS_OF_0_19_0 = [
+    ({}, 1, "./ppo_node", "c4fb1593ff3a203d", [2685.86, 1494.48, 24569.35]),
+    (TOWN_AS_A_NODE, 2, "./ppo_node", "0c08f6a0f0a8e511", [2606.91, 1320.18, 6780.31]),
+    (TOWN, 3, f"{SEARCH}/constant/response", "2fadaa6696026aa6", [1648.62, 841.16, 6967.19]),
+    (TOWN, 4, f"{SEARCH}/rule/response", "d65ca8a2837a1ee8", [3333.83, 1775.9, 7454.58]),
+    pytest.param(TOWN, 5, f"{SEARCH}/ppo/response", "84b4bf04b6725474", [1147.18, 636.27, 6060.04], marks=pytest.mark.slow),
+    (TOWN, 6, f"{SEARCH}/best", "1b83373be863d4e1", [1599.12, 805.8, 6320.95]),
+    ({"scenario": f"{SEARCH}/best/card.yaml"}, 7, f"{SEARCH}/best", "816810dfd47e4cf3", [1557.55, 788.16, 6097.69]),
+    (town_on("desk/engine_profile.yaml"), 8, "./ppo_node", "3be44faa4068510a", [3821.48, 1829.53, 6606.34]),
+    (town_on("my_gpu.yaml"), 9, "./ppo_node", "20f11ff54ff3d44c", [1338.88, 734.22, 6417.36]),
+]
+
+
+@pytest.mark.parametrize(("arguments", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_19_0)
+@pytest.mark.long
+def test_saved_responses_and_measured_profiles_play_as_in_0_19_0(arguments, seed, policy, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/d1f20ed/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:

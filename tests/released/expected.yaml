@@ -281,3 +281,31 @@
     ann: {bought: 10, spent: 0.022725, sold: 5, earned: 0.006353}
   logits: {ppo_node: [106, 211.908, -25.596]}
   quotes: {ppo_node: 3.6779}
+0.19.0:
+  logs:
+    ann/event_log.1.jsonl.zst: 2979
+    ann/event_log.2.jsonl.zst: 1846
+    ann/event_log.jsonl: 4754
+    bob/event_log.1.jsonl: 2105
+    bob/event_log.2.jsonl: 1183  # the former name of a compressed file
+    bob/event_log.jsonl: 3297
+  commands:
+    ledger audit ann: ["154 entries, 3 accounts, 150060.000000 credits", head 39d3447a]
+    ledger settle --data-dir=ann:
+      - first-bill bob (7ce3b074) ann (d55aed6c) 20.000000 0.05
+      - bob (7ce3b074) ann (d55aed6c) 51.175338
+      - ann (d55aed6c) 7140  # the output tokens of its own users
+    statement --data-dir=cas: [standby charge paid 0.0782, total outlay 0.2373, cost of running alone 0.9430]
+    usage --data-dir=backup:
+      - alice l4_qwen3_8b 119 0 119 0 100 357 9570
+      - alice - 0 1
+      - carol l4_qwen3_8b 119 0 118 1 100 357 3570
+      - dave l4_qwen3_8b 38 0 38 0 32 114 760
+      - bob l4_qwen3_8b 1 0 1 0 0 3 15
+    usage --by=key --since=2026-12 --until=2026-12 --data-dir=bob: [5580 0.1837 carol, 1860 0.0652 dave, 760 0.0279 total]
+  statements:
+    ann: {standby_received: 102.060878, standby_paid: 0}
+    bob: {standby_received: 0, standby_paid: 70.791073}
+  logits: {ppo_node: [106, 256.302, -314.885]}
+  quotes: {ppo_node: 3.6779}
+  slow: [ann/event_log.1.jsonl.zst, ann/event_log.jsonl, bob/event_log.1.jsonl]
