@@ -5,6 +5,7 @@ import time
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from live_bridge.encoding import parse_json_or_none
 from live_bridge.http.types import Headers
 
 SUCCESS = "success"
@@ -34,8 +35,8 @@ WholeResponse = tuple[int, Headers, bytes]
 
 
 class Failure(Enum):
-    BUSY = auto()  # the engine's queue is full
-    UNREACHABLE = auto()  # the engine refuses the connection or drains, or the peer refuses work that it has accepted
+    BUSY = auto()  # the engine's queue is full, or it is paused
+    UNREACHABLE = auto()  # the engine refuses the connection, drains or has faulted, or the peer refuses work that it has accepted
     INVALID = auto()  # the engine refuses this request, or lacks its route
     UNAVAILABLE = auto()  # the engine or its gateway refuses all requests
     DROPPED = auto()  # a stream of /v1/responses ends before any output; vLLM does that if it is busy, too
@@ -75,6 +76,7 @@ class Attempt:
     is_request_fault: bool | None = None  # of an ERROR; None = unknown
     failed_s: float = field(default=0.0, kw_only=True)  # on the monotonic clock
     is_aborted: bool = field(default=False, kw_only=True)  # an ERROR because its engine was told to stop
+    is_paused: bool = field(default=False, kw_only=True)  # BUSY for all requests, whatever their size
 
     def fail(self, failure: Failure, reason: str = "", status: int = 0, response: WholeResponse | None = None) -> None:
         self.failure = failure
@@ -128,6 +130,14 @@ def failure_of(status: int) -> Failure:
     if status in UNAVAILABLE:
         return Failure.UNAVAILABLE
     return Failure.ERROR if status == 401 or (status >= 500 and status != 501) else Failure.INVALID
+
+
+def stated_reason(body: bytes) -> str:
+    """Return `: ` and the message of an engine's error, in one short line; empty if it states none."""
+    match parse_json_or_none(body):
+        case {"error": {"message": str(text)}} | {"error": str(text)} | {"message": str(text)} | {"detail": str(text)} if text:
+            return f": {text[:300]!r}"
+    return ""
 
 
 def is_proxy_error(status: int, body: bytes) -> bool:

@@ -236,9 +236,11 @@ async def _run(args: argparse.Namespace) -> tuple[Calibration, str]:
             kv_blocks = (await probe.load()).kv_blocks
         if kv_blocks is None:
             raise ProbeError(f"{args.url}: does not report the size of its KV cache; give --kv-blocks from the engine's log")
-        max_num_seqs = min(args.max_num_seqs * await probe.ranks() if args.max_num_seqs else await probe.places(), MOST_PLACES)
+        max_num_seqs = min(
+            args.max_num_seqs * await probe.ranks() if args.max_num_seqs else await probe.places(context), MOST_PLACES
+        )
         if args.max_num_seqs and not await run_together(probe, max_num_seqs):
-            max_num_seqs = min(max_num_seqs, await probe.places())
+            max_num_seqs = min(max_num_seqs, await probe.places(context))
         batched_tokens = args.max_num_batched_tokens or await probe.batched_tokens(context)
         if batched_tokens is None:
             _tell(f"{args.url}: does not count its iterations; assuming --max-num-batched-tokens {MIN_BATCHED_TOKENS}")

@@ -10,6 +10,7 @@ import orjson
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import ADAPTERS, EngineLoad
 from live_bridge.engine.prometheus import MetricsPage
+from live_bridge.execution.attempt import stated_reason
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON, Headers
 
@@ -20,8 +21,10 @@ ANSWER_BYTES = 16 * 2**20
 LOOK_S = 0.02
 MOST_PLACES = 256
 """Maximum batch size of a profile (wwwserve.market.profile.MAX_BATCH)."""
-MIN_BATCHED_TOKENS, MAX_BATCHED_TOKENS = 2048, 16384
-"""The range of vLLM's defaults for --max-num-batched-tokens; an H100 has 8192."""
+BURST_PROMPT, MIN_BURST_OUTPUT, MAX_BURST_OUTPUT = 16, 48, 768
+"""Tokens of the requests that find the batch size."""
+MIN_BATCHED_TOKENS, MAX_BATCHED_TOKENS = 2048, 32768
+"""The range of vLLM's defaults for --max-num-batched-tokens; an H100 has 8192, or twice that with --performance-mode throughput."""
 
 
 class ProbeError(RuntimeError):
@@ -132,28 +135,43 @@ class HttpProbe:
         except ProbeError:
             return 1
 
-    async def places(self) -> int:
-        """Find the maximum batch size: increase the number of requests until some have to wait.
+    async def places(self, context: int = BURST_PROMPT + MAX_BURST_OUTPUT) -> int:
+        """Find the maximum batch size: double the requests until some stay waiting.
+
+        If the first answers end before the last requests have begun, a burst shows nothing, and is repeated with longer answers.
 
         errors   ProbeError, MetricsError
         """
-        asked = 16
+        asked, output = 16, MIN_BURST_OUTPUT
         while asked <= MOST_PLACES:
-            under_way = [asyncio.ensure_future(self.ask(16, 48)) for _ in range(asked)]
-            most, waited = 0, False
-            try:
-                while not all(task.done() for task in under_way):
-                    load = await self.load()
-                    most, waited = max(most, load.running), waited or (load.waiting > 0 and load.running < asked)
-                    await asyncio.wait(under_way, timeout=LOOK_S)
-                await asyncio.gather(*under_way)
-            finally:
-                for task in under_way:
-                    task.cancel()
-            if waited and most < asked:
-                return most
-            asked *= 2
+            most, is_full = await self._burst(asked, output)
+            if most >= asked:
+                asked *= 2
+            elif is_full or 2 * output > min(MAX_BURST_OUTPUT, context - BURST_PROMPT):
+                return most or MOST_PLACES
+            else:
+                output *= 2
         return MOST_PLACES
+
+    async def _burst(self, asked: int, output: int) -> tuple[int, bool]:
+        """Return the most requests that ran at once, and whether the others waited for a place.
+
+        On several GPUs, vLLM counts an arrival as waiting until the next step. So the batch is full only if all requests are in
+        the engine, and the same number runs for many steps.
+        """
+        under_way = [asyncio.ensure_future(self.ask(BURST_PROMPT, output)) for _ in range(asked)]
+        loads = []
+        try:
+            while not all(task.done() for task in under_way):
+                loads.append(await self.load())
+                await asyncio.wait(under_way, timeout=LOOK_S)
+            timings = await asyncio.gather(*under_way)
+        finally:
+            for task in under_way:
+                task.cancel()
+        most = max(load.running for load in loads)
+        full_s = [load.read_s for load in loads if load.running == most and load.running + load.waiting >= asked]
+        return most, bool(full_s) and full_s[-1] - full_s[0] >= min(timing.latency_s for timing in timings) / 4.0
 
     async def batched_tokens(self, context: int) -> int | None:
         """Find the token budget of an iteration, as a power of two: count the iterations that read a burst of prompts.
@@ -193,9 +211,10 @@ class HttpProbe:
         url = f"{self._url}{path}"
         try:
             with await self._client.request("GET", url, self._headers, connect_timeout_s=5.0, first_byte_timeout_s=30.0) as reply:
+                body = await reply.body(ANSWER_BYTES)
                 if reply.status != 200:
-                    raise ProbeError(f"{url}: answers {reply.status}, must answer 200")
-                return (await reply.body(ANSWER_BYTES)).decode(errors="replace")
+                    raise ProbeError(f"{url}: answers {reply.status}, must answer 200{stated_reason(body)}")
+                return body.decode(errors="replace")
         except OSError as error:
             raise ProbeError(str(error)) from error
 

@@ -12,12 +12,13 @@ import pytest
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
+from live_bridge.engine.adapters import EngineLoad
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Handler, Response
 from live_bridge.http.types import Request
 from live_bridge.tools.calibration import cli as command
-from live_bridge.tools.calibration.probe import HttpProbe, ProbeError, tokens_in
+from live_bridge.tools.calibration.probe import HttpProbe, ProbeError, Timing, tokens_in
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.serving import serving
 from tests.live_bridge.tools.helpers import command_line
@@ -134,6 +135,37 @@ async def test_the_batch_size_of_an_engine_is_found_out_by_asking_for_more(place
         assert await HttpProbe(client, url, "m", Clock(), []).places() == places
 
 
+class SlowReader(HttpProbe):
+    """An engine that takes 3 ms to read each request and 6 ms for a step, and counts an arrival as waiting until its next step."""
+
+    def __init__(self, places: int) -> None:
+        self.clock = Clock(1.0, asyncio.get_running_loop().time)
+        self._reader, self._places = asyncio.Lock(), asyncio.Semaphore(places)
+        self._running = self._waiting = 0
+
+    async def ask(self, prompt: int, output: int) -> Timing:
+        sent_s = self.clock.now()
+        async with self._reader:
+            await asyncio.sleep(0.003)
+        self._waiting += 1
+        await asyncio.sleep(0.006)
+        async with self._places:
+            self._waiting -= 1
+            self._running += 1
+            await asyncio.sleep(0.006 * output)
+            self._running -= 1
+        return Timing(sent_s, prompt, [self.clock.now()] * output)
+
+    async def load(self) -> EngineLoad:
+        return EngineLoad(self._running, self._waiting, None, None, self.clock.now())
+
+
+@pytest.mark.parametrize("places", [1, 16, 90, 128, 255, 1024])
+@in_virtual_time
+async def test_arrivals_that_wait_for_the_next_step_are_no_full_batch(places: int) -> None:
+    assert await SlowReader(places).places() == min(places, 256)
+
+
 @pytest.mark.parametrize("text", ["", "[]", '{"data": []}', '{"data": [5]}'])
 async def test_an_odd_list_of_models_is_an_error(text: str) -> None:
     async def odd(request: Request, response: Response) -> None:
@@ -174,7 +206,7 @@ async def test_an_engine_that_tells_too_little_is_asked_for_by_option(capsys: py
                 await command._run(args)
 
 
-@pytest.mark.parametrize("budget", [2048, 8192, None])
+@pytest.mark.parametrize("budget", [2048, 32768, None])
 async def test_the_token_budget_follows_from_the_count_of_iterations(budget: int | None) -> None:
     tokens = iterations = 0
 
