@@ -49,6 +49,8 @@ CLOSED = frozenset(
         *("/init_weight_transfer_engine", "/shutdown_weight_transfer_engine", "/start_weight_update", "/start_draft_weight_update"),
         *("/update_weights", "/update_weight_version", "/finish_weight_update", "/weight_info", "/weight_checker"),
         *("/server_info", "/get_world_size", "/kv_event_sources", "/fault_tolerance/status", "/fault_tolerance/apply"),
+        *("/v1/fault_tolerance/status", "/v1/fault_tolerance/apply", "/health_generate", "/inference/v1/render_fingerprint"),
+        *("/checkpoint/prepare", "/checkpoint/restore", "/checkpoint/status"),
         *("/slots", "/props"),
     }
 )
@@ -78,7 +80,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     if facts and request.path not in TOKENIZING:
         priority = client.priority_of(sent.headers, sent.body, facts.tier)
-        sent.headers, sent.body = client.with_tier(sent.headers, sent.body, priority)
+        sent.headers, sent.body = client.with_tier(request.path, sent.headers, sent.body, priority)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
     job = InFlightRequest.of(response.request_id, sent, facts or _NO_MODEL, handler.now())

@@ -3,8 +3,9 @@
 import re
 import sys
 
+from live_bridge.engine.canaries import refusal_in
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.execution.aborts import AnswerAborted, is_drain_error
+from live_bridge.execution.aborts import AnswerAborted, is_pause_error
 from live_bridge.execution.answer_events import ERROR_BYTES, AnswerError, check_whole
 from live_bridge.execution.attempt import SUCCESS, Failure, WholeResponse, failure_of
 from live_bridge.execution.job import InFlightRequest
@@ -73,8 +74,10 @@ async def _send_whole(job: InFlightRequest, sink: ResponseWriter, now: Now, resp
 def record_error(job: InFlightRequest, engine: EngineMonitor | None, status: int, response: WholeResponse) -> None:
     """Classify an engine's error. A 404 is an outage only if the engine denies a model that it lists."""
     facts, body = job.facts, response[2]
-    if engine and not job.is_answered and is_drain_error(status, body) and engine.canaries.note_draining(job):
-        job.attempt.fail(Failure.UNREACHABLE, f"engine: {engine.root} is shutting down")
+    refusal = refusal_in(status, body)
+    if refusal and engine and not job.is_answered and engine.canaries.note_refusal(job, refusal):
+        engine.error = f"{engine.root}: the engine {refusal}"
+        job.attempt.fail(Failure.UNREACHABLE, f"engine: {engine.root} {refusal}")
         return
     failure = failure_of(status)
     is_listed = not facts.model or (engine and engine.models.listed_name(facts.model))
@@ -82,7 +85,10 @@ def record_error(job: InFlightRequest, engine: EngineMonitor | None, status: int
         failure = Failure.UNAVAILABLE
     elif status == 403 and b"--enable-scale-out" in body:  # a route that vLLM disables by default
         failure = Failure.INVALID
-    elif status >= 500 and not job.is_answered and _BUSY_TEXT.search(body):
+    elif not job.is_answered and is_pause_error(status, body):
+        failure = Failure.BUSY
+        job.attempt.is_paused = True
+    elif status >= 500 and not (job.is_answered or refusal) and _BUSY_TEXT.search(body):
         failure = Failure.BUSY
     reason = f"engine: status {status}: {body.rpartition(b'data:')[2][:200]!r}" if failure is Failure.ERROR else ""
     job.attempt.fail(failure, reason, status, response)

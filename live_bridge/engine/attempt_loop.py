@@ -11,6 +11,9 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import has_remote_media, uses_optional_feature
 from live_bridge.execution.retry import Action, Candidates, RequestTraits, RetryBudget, Step, next_step
 
+PAUSE_POLL_S = 0.5
+"""Wall-clock seconds after which a request outside the scheduler's queues asks a paused engine again."""
+
 
 class AttemptLoop:
     """Tries running replicas without the scheduler. Subclasses add the scheduler's queues, released engines and peers."""
@@ -39,10 +42,16 @@ class AttemptLoop:
             step, candidates = await self._decide()
             if step.uses_budget:
                 self.budget.spend()
-            if step.action is Action.FINISH or not self.apply(step, candidates):
+            if step.action is Action.FINISH or not (self.apply(step, candidates) or await self._wait_out_pause(attempt)):
                 await self._judge_final_error(attempt)
                 self._doubt_engines()
                 return
+
+    async def _wait_out_pause(self, attempt: Attempt) -> bool:
+        """Return whether there is another attempt, on the same engine."""
+        if attempt.is_paused:
+            await asyncio.sleep(PAUSE_POLL_S)
+        return attempt.is_paused
 
     async def _look_behind_proxy(self, attempt: Attempt) -> None:
         """A proxy also answers so if it limits the rate, or if this very request has crashed the engine."""

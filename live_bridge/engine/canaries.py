@@ -7,26 +7,38 @@ import time
 
 from live_bridge.engine.api_check import Ask
 from live_bridge.engine.models import Models
-from live_bridge.execution.aborts import has_aborted_choice, is_drain_error
+from live_bridge.execution.aborts import has_aborted_choice, is_drain_error, is_fault_error
 from live_bridge.execution.canary import short_canary
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import PATHS, ROUTES, with_fields
 
 DOUBT_S = 60.0
 """Wall-clock seconds for which a failed request can keep an engine unready. Only users can show that its canaries are wrong."""
+FAULTED = "has faulted, and takes no requests until its operator repairs or restarts it"
+SHUTTING_DOWN = "is shutting down, and takes no new requests"
 _MAX_CANARIES = 32
+
+
+def refusal_in(status: int, body: bytes) -> str:
+    """Return why an engine refuses all new requests and will not recover by itself, if its error says so."""
+    return FAULTED if is_fault_error(status, body) else SHUTTING_DOWN if is_drain_error(status, body) else ""
 
 
 class Canaries:
     def __init__(self, models: Models) -> None:
-        self.is_draining = False
-        """Whether the engine refuses new requests because it is shutting down. It still finishes running ones."""
+        self.refusal = ""
+        """As from `refusal_in`. The engine is out of use until it serves a canary."""
         self.have_failed = False
         """Whether it fails a trivial request of each kind that it has served."""
         self._models = models
         self._bodies: dict[tuple[str, str, bool], bytes] = {}  # by path, model and `stream` of served requests; latest last
-        self._while_draining = ("", b"")  # path and body; each probe sends it
+        self._while_refusing = ("", b"")  # path and body; each probe sends it
         self._doubted_until_s = -math.inf  # on the monotonic clock
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether the engine is shutting down. It still finishes its running requests."""
+        return self.refusal == SHUTTING_DOWN
 
     @property
     def is_in_doubt(self) -> bool:
@@ -46,20 +58,20 @@ class Canaries:
         return with_fields(short_canary(job), *fields)
 
     @property
-    def _may_drain(self) -> bool:
-        """A server with several models is a gateway, which passes on the shutdown of a single backend."""
+    def _is_one_engine(self) -> bool:
+        """A server with several models is a gateway, which passes on the refusal of a single backend."""
         return len(self._models.weights_of(self._models)) <= 1
 
-    def note_draining(self, job: InFlightRequest) -> bool:
-        """Take the engine out of use, since it has refused a request with the error of a shutdown. Return False for a gateway."""
-        if not self._may_drain:
+    def note_refusal(self, job: InFlightRequest, refusal: str) -> bool:
+        """Take the engine out of use, since it has refused a request for this reason. Return False for a gateway."""
+        if not self._is_one_engine:
             return False
         canaries = [(path, body) for (path, _, _), body in reversed(self._bodies.items()) if path in PATHS]
         if job.path in PATHS or (job.path in ROUTES and not canaries):
             canaries = [(job.path, self._like(job))]
         if canaries:
-            self.is_draining = True
-            self._while_draining = canaries[0]
+            self.refusal = refusal
+            self._while_refusing = canaries[0]
         return True
 
     def doubt(self) -> None:
@@ -77,7 +89,7 @@ class Canaries:
         self._doubted_until_s = -math.inf
 
     def reset(self) -> None:
-        self.is_draining = False
+        self.refusal = ""
         self._end_doubt()
 
     async def send(self, ask: Ask, timeout_s: float, *, has_key: bool) -> str:
@@ -89,12 +101,12 @@ class Canaries:
         last_failure = ""
         try:
             async with asyncio.timeout(timeout_s):
-                for path, body in [self._while_draining] if self.is_draining else served:
+                for path, body in [self._while_refusing] if self.refusal else served:
                     failure = self._failure(path, body, *await ask(path, body), has_key=has_key)
                     if not failure:
                         self._end_doubt()
                         return last_failure
-                    if self.is_draining:
+                    if self.refusal:
                         return failure
                     last_failure = failure
             self.have_failed = True
@@ -103,14 +115,14 @@ class Canaries:
         return last_failure
 
     def _failure(self, path: str, body: bytes, status: int, answer: bytes, *, has_key: bool) -> str:
-        """Also update `is_draining`."""
+        """Also update `refusal`."""
         is_aborted = has_aborted_choice(path, answer)
-        is_refused = is_drain_error(status, answer)
-        self.is_draining = self._may_drain and (is_refused or (self.is_draining and is_aborted))
-        if self.is_draining:
-            self._while_draining = path, body
-            return ": the engine is shutting down, and takes no new requests"
-        if is_aborted or is_refused or status == 500 or (status == 401 and has_key):
+        refusal = refusal_in(status, answer)
+        self.refusal = (refusal or (self.refusal if is_aborted else "")) if self._is_one_engine else ""
+        if self.refusal:
+            self._while_refusing = path, body
+            return f": the engine {self.refusal}"
+        if is_aborted or refusal or status == 500 or (status == 401 and has_key):
             what = "aborts" if is_aborted else f"answers {status} to"
             return f"{path}: {what} a request for one token; the engine's own log says why"
         return ""

@@ -13,9 +13,11 @@ import orjson
 
 from live_bridge.config import REPLICAS_FIELD
 from live_bridge.engine import log_files
+from live_bridge.engine.api_check import DENIED
 from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
 from live_bridge.engine.process import REPORT_S, DeepGemmFallback, EngineProcess, LaunchError, environment_of, launch_args
 from live_bridge.errors import UserError
+from live_bridge.execution.attempt import NO_ROUTE, stated_reason
 from live_bridge.http.client import HttpClient
 from live_bridge.node_plan import NodePlan
 
@@ -158,11 +160,19 @@ class EngineDriver:
             with await self._client.request(
                 "POST", url, self._monitor.headers, guard=self._monitor.guard, first_byte_timeout_s=patience_s
             ) as reply:
-                status = reply.status
+                status, body = reply.status, await reply.body(ANSWER_BYTES)
         except OSError as error:
             raise UserError(f"{error}; check that the engine runs") from None
         if status != 200:
-            raise UserError(f"{url} answers {status}; {SLEEP_ADVICE}")
+            raise sleep_error(url, status, body)
+
+
+def sleep_error(url: str, status: int, body: bytes) -> UserError:
+    """Explain the failure of a route of sleep mode. Only a missing route is due to vLLM's options."""
+    if status in NO_ROUTE:
+        return UserError(f"{url} answers {status}; {SLEEP_ADVICE}")
+    advice = "check engine.api_key_file" if status in DENIED else "the engine's own log says more"
+    return UserError(f"{url} answers {status}{stated_reason(body)}; {advice}")
 
 
 async def scale(settings: NodePlan, replicas: int) -> None:

@@ -232,7 +232,7 @@ class EngineMonitor:
     @property
     def alive(self) -> bool:
         """Return whether the engine has served of late, with or without valid metrics: one slow probe does not count."""
-        return not (self._is_gone or self.canaries.is_draining) and self._clock.now() - self.answered_s <= self.stale_s
+        return not (self._is_gone or self.canaries.refusal) and self._clock.now() - self.answered_s <= self.stale_s
 
     @property
     def is_ready(self) -> bool:
@@ -259,7 +259,7 @@ class EngineMonitor:
 
     async def _send_canaries(self) -> None:
         self.heard()
-        if self.canaries.is_draining or self.canaries.have_failed:  # behind a Service, only a new connection leads to another pod
+        if self.canaries.refusal or self.canaries.have_failed:  # behind a Service, only a new connection leads to another pod
             self._client.retire(self.root, self.address)
         timeout_s = self._clock.to_wall_seconds(self._patience_s)
         if failure := await self.canaries.send(self._ask_path, timeout_s, has_key=bool(self.headers)):
@@ -313,9 +313,9 @@ class EngineMonitor:
         is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
-            if serves and not self.canaries.is_draining:
+            if serves and not self.canaries.refusal:
                 await self._check_api()
-            if serves and not self.api.fault and (self.canaries.is_draining or self.canaries.is_in_doubt):
+            if serves and not self.api.fault and (self.canaries.refusal or self.canaries.is_in_doubt):
                 await self._send_canaries()
         except ConnectFailed as error:
             self._failed("unreachable", str(error))
@@ -514,7 +514,7 @@ class EngineMonitor:
         return self._note_asleep() if load.asleep else self._note_ok()
 
     def _note_ok(self) -> bool:
-        if not self.api.fault:
+        if not (self.api.fault or self.canaries.refusal):
             self.error = None
         self._count("ok")
         return True

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from live_bridge.engine.adapters import Adapter
 from live_bridge.engine.api_check import DENIED, NO_API
+from live_bridge.engine.canaries import FAULTED
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.execution.health import Health
@@ -197,7 +198,8 @@ class EnginePool:
     def setup_faults(self, indices: Sequence[int]) -> list[str]:
         """Tell a client what keeps these engines, or else all, from serving until their operator acts."""
         engines = [engine for engine in self.listed if engine.is_in_service and (not indices or engine.index in indices)]
-        faults = (engine.api.fault or (NO_API if engine.lists_no_model else "") for engine in engines)
+        faults = [engine.api.fault or (NO_API if engine.lists_no_model else "") for engine in engines]
+        faults += [FAULTED for engine in engines if engine.canaries.refusal == FAULTED]
         return [f"an engine of this node {fault}" for fault in dict.fromkeys(faults) if fault]
 
     def when_down(self, call: Callable[[], None]) -> None:

@@ -9,8 +9,13 @@ from live_bridge.http.types import HttpError
 
 _ABORT = b'"abort"'
 _ABORTED_CHOICE = re.compile(rb'"finish_reason": ?"abort"')
-_DRAINING = re.compile(rb'"message": ?"cannot schedule new futures after (?:interpreter )?shutdown"')
-"""The whole message, so that no quotation of a request matches."""
+_DRAINING = re.compile(
+    rb'"message": ?"cannot schedule new futures after (?:interpreter )?shutdown"'
+    rb'|"error": ?"This data-parallel rank has been retired'
+)
+_FAULTED = re.compile(rb'"message": ?"[\w ]{0,20}has faulted\b')
+_PAUSED = re.compile(rb'"message": ?"[\w ]{0,20}\bpaused\b|"error": ?"The model is currently scaling')
+"""These three match only the beginning of a message, and so no quotation of a request."""
 _MARKERS = {MESSAGES: b"message_delta", RESPONSES: b'"output_tokens"'}
 _WITHOUT_CHOICES = frozenset({MESSAGES, RESPONSES, EMBEDDINGS, *TOKENIZING})
 """Some of these routes quote objects, into which a client could write any finish reason."""
@@ -26,6 +31,16 @@ class AnswerAborted(HttpError):  # noqa: N818 - it says what happened
 def is_drain_error(status: int, body: bytes) -> bool:
     """Return whether this is how vLLM refuses new requests while it finishes the running ones, with --shutdown-timeout."""
     return status >= 500 and _DRAINING.search(body) is not None
+
+
+def is_fault_error(status: int, body: bytes) -> bool:
+    """Return whether this is how vLLM refuses all requests until somebody repairs it, with --enable-fault-tolerance."""
+    return status >= 500 and _FAULTED.search(body) is not None
+
+
+def is_pause_error(status: int, body: bytes) -> bool:
+    """Return whether this is how vLLM refuses requests while its owner updates its weights, or adds ranks."""
+    return status >= 500 and _PAUSED.search(body) is not None
 
 
 def abort_marker(path: str) -> bytes:

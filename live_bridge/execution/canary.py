@@ -61,6 +61,8 @@ def _prompt_fields(job: InFlightRequest, texts: list[str], limit: int) -> dict[s
             return {"query": "Hi", "items": texts, "label_token_ids": [_TOKEN_ID]}
         case "/v1/systemone":
             return {"state": texts[0], "questions": {"ok": {"type": "noul", "instructions": "Is this a text?"}}}
+        case "/v1/decisions":
+            return {"input": texts[0], "questions": [{"type": "predicate", "instructions": "Is this a text?"}]}
         case "/v2/embed":
             return {"texts": texts}
         case "/inference/v1/generate":

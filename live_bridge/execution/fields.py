@@ -1,6 +1,6 @@
 """Finds what could make a request cost an executor more than its offer says. An offer names it, and the executor decides.
 
-Only known fields pass, since engines add new ones with each release. Those of vLLM 0.32 that are left out on purpose are listed
+Only known fields pass, since engines add new ones with each release. Those of vLLM 0.36 that are left out on purpose are listed
 in docs/node_reference.md.
 """
 
@@ -10,12 +10,14 @@ from typing import Any
 
 from live_bridge.execution.request import (
     BYTES_PER_TOKEN,
+    DECISIONS,
     GENERATING,
     MEDIA,
     MEDIA_TOKENS,
     PATHS,
     ROUTES,
     count_choices,
+    count_questions,
     file_sizes,
     read_object,
     whole_number,
@@ -43,7 +45,10 @@ _PLAIN = frozenset(
     """.split()  # noqa: SIM905 - grouped by purpose
 )
 _OF_OTHER_ROUTES = frozenset(
-    "query queries documents top_n text_1 text_2 data_1 data_2 items texts input_type task tokens content return_token_strs".split()  # noqa: SIM905
+    """
+    query queries documents top_n return_documents text_1 text_2 data_1 data_2 items texts input_type task
+    tokens content return_token_strs
+    """.split()  # noqa: SIM905
 )
 _CLIENT_TOOLS = None, "function", "custom", "tool_search", "apply_patch", "local_shell"
 """The client runs tools of these types; the engine itself would run others."""
@@ -64,6 +69,11 @@ def _is_harmless_tool(tool: Any) -> bool:
     return _is_type(tool, *_CLIENT_TOOLS, WEB_SEARCH)  # the last has a name of its own: it depends on the engine
 
 
+def _is_plain_cache_option(value: Any) -> bool:
+    """`comparison_response_id` names a stored response of the seller's engine, and `prewarm` fills a cache without an answer."""
+    return isinstance(value, dict) and all(name in ("mode", "ttl") or not option for name, option in value.items())
+
+
 _BOUNDED: dict[str, Callable[[Any], bool]] = {
     **dict.fromkeys(("logprobs", "top_logprobs"), lambda value: whole_number(value) in range(21)),  # -1 is the whole vocabulary
     **dict.fromkeys(("stop", "stop_sequences", "stop_token_ids"), _at_most(32)),
@@ -71,6 +81,7 @@ _BOUNDED: dict[str, Callable[[Any], bool]] = {
     "best_of": lambda value: value == 1,
     "logit_bias": _at_most(300),
     "response_format": lambda value: _is_type(value, "text", "json_object", "json_schema"),
+    "prompt_cache_options": _is_plain_cache_option,
     "modalities": lambda value: value == ["text"],
     "tools": lambda value: isinstance(value, list) and all(map(_is_harmless_tool, value)),
     "chat_template_kwargs": lambda value: (
@@ -89,6 +100,8 @@ def restricted_fields(path: str, body: bytes) -> frozenset[str]:
     request = {name: value for name, value in request.items() if value is not None}
     others = request.keys() - _PLAIN - (frozenset() if path in PATHS or path in GENERATING else _OF_OTHER_ROUTES)
     names = {name for name in others if name not in _BOUNDED or not _BOUNDED[name](request[name])}
+    if path == DECISIONS and count_questions(request) <= _MAX_CHOICES:
+        names.discard("questions")
     if path not in PATHS:
         names.add(OTHER_ROUTE)
     if isinstance(request.get("tools"), list) and any(_is_type(tool, WEB_SEARCH) for tool in request["tools"]):

@@ -16,6 +16,7 @@ from wwwserve.market.action import TIER_NAMES
 
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
 MESSAGES = "/v1/messages"
+DECISIONS = "/v1/decisions"
 PATHS = {
     "/v1/chat/completions": ("messages", ("max_tokens", "max_completion_tokens")),
     "/v1/completions": ("prompt", ("max_tokens", "max_completion_tokens")),
@@ -27,7 +28,7 @@ PATHS = {
 GENERATING = ("/v1/chat/completions/batch", "/inference/v1/generate", "/invocations", "/cohere/v2/chat", "/completion", "/infill")
 READING = (
     *("/rerank", "/v1/rerank", "/v2/rerank", "/score", "/v1/score", "/generative_scoring", "/classify", "/pooling", "/v2/embed"),
-    *("/v1/systemone", "/v1/audio/transcriptions", "/v1/audio/translations", "/v1/audio/speech"),
+    *(DECISIONS, "/v1/systemone", "/v1/audio/transcriptions", "/v1/audio/translations", "/v1/audio/speech"),
 )
 TOKENIZING = (
     *("/tokenize", "/detokenize", "/apply-template", f"{MESSAGES}/count_tokens", f"{RESPONSES}/input_tokens"),
@@ -39,6 +40,7 @@ ROUTES = {
     **PATHS,
     **dict.fromkeys(GENERATING, ("messages", ("max_tokens", "max_completion_tokens", "n_predict"))),
     **dict.fromkeys((*READING, *TOKENIZING), ("messages", ())),
+    DECISIONS: ("input", ()),
 }
 """As PATHS, all endpoints whose requests name a model, so that a peer can execute them."""
 _REMOTE_MEDIA = re.compile(rb'(?:url|"image|"video|"audio)":"(?!data:)')
@@ -133,6 +135,8 @@ def parse_request(
     options = _sampling_options(request.path, body)
     choices = count_choices(options)
     most = min(_output_limit(options, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1  # one step
+    if request.path == DECISIONS:
+        most = choices = count_questions(body)  # each is a sequence of its own, and gets one token
     tier, model = _tier(body), body.get("model")
     usage = requested_usage(request.path, body)
     size = prompt_size(request.path, body, request.body)
@@ -367,6 +371,12 @@ def count_choices(body: dict[str, Any]) -> int:
     if isinstance(chats := body.get("messages"), list) and chats and isinstance(chats[0], list):  # a batch
         prompts = max(prompts, len(chats))
     return prompts * _count_samples(body)
+
+
+def count_questions(body: dict[str, Any]) -> int:
+    """Of a request to DECISIONS."""
+    questions = body.get("questions")
+    return max(len(questions), 1) if isinstance(questions, list) else 1
 
 
 def _sampling_options(path: str, body: dict[str, Any]) -> dict[str, Any]:

@@ -98,7 +98,7 @@ def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: C
     """Return what to do with a request whose attempts have all failed. docs/http_api.md has the rules."""
     last = attempts[-1]
     may_repeat = repeats(attempts) <= MAX_REPEATS
-    if last.failure is Failure.BUSY and (may_repeat or not request.has_several_choices):
+    if last.failure is Failure.BUSY and (may_repeat or last.is_paused or not request.has_several_choices):
         return Step(Action.WAIT)
     if last.failure is Failure.DROPPED and may_repeat:
         return Step(Action.REPEAT)

@@ -28,8 +28,9 @@ from live_bridge.config import (
     load_terms,
     read_settings,
 )
+from live_bridge.engine.canaries import FAULTED
 from live_bridge.engine.description import UNSTATED
-from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
+from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_error, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.limits import make_or_buy_reports
 from live_bridge.engine.log_files import last_lines
@@ -302,6 +303,8 @@ class Doctor:
             raise UserError(f"release is sleep, but {root} would free no GPU memory; {SLEEP_ADVICE}")
         if report.get("state") == "paused":
             return f"is paused{', but still runs' if report.get('is_running') else ''}; `live_bridge resume` ends the pause"
+        if FAULTED in (report.get("error") or ""):  # it passes the probes below
+            raise UserError(report["error"])
         if report.get("state", "serving") not in ("serving", "down"):
             return f"is {report['state']}"
         if settings.engine.can_restart and self._status is None:
@@ -397,8 +400,10 @@ class Doctor:
             raise UserError(str(monitor.error))
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")
-        if settings.engine.release == "sleep" and (await monitor.ask(f"{monitor.root}/is_sleeping"))[0] != 200:
-            raise UserError(f"release is sleep, but {monitor.root} has no /is_sleeping; {SLEEP_ADVICE}")
+        if settings.engine.release == "sleep":
+            status, body = await monitor.ask(url := f"{monitor.root}/is_sleeping")
+            if status != 200:
+                raise UserError(f"release is sleep, but {sleep_error(url, status, body)}")
         if learns(settings):
             speed = "the node learns its speed from the first requests"
             if profile := saved(settings):

@@ -12,11 +12,13 @@ from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.execution.framing import MOST_TOKENS
 from live_bridge.execution.request import (
     BYTES_PER_TOKEN,
+    DECISIONS,
     MAY_HAVE_MEDIA,
     MEDIA,
     MEDIA_TOKENS,
     RESPONSES,
     RequestInfo,
+    count_questions,
     files_in,
     is_true,
     read_object,
@@ -93,7 +95,7 @@ def bounds_of(path: str, body: bytes, facts: RequestInfo, fields: frozenset[str]
     request = read_object(body)
     template_tokens = _template_tokens(path, request)
     images = _images(request) if MAY_HAVE_MEDIA.search(body) or b'"media_type"' in body else []
-    unseen = [*images, *_repeated_query(request)]
+    unseen = [*images, *_repeated_query(path, request)]
     if fields & _UNSEEN_PROMPT:
         unseen.append(Count(0, UNSEEN_TOKENS))
     text = max(facts.prompt - MEDIA_TOKENS * len(images), 1)
@@ -139,6 +141,8 @@ def _batch_size(value: Any, *item_types: type) -> int:
 
 
 def _template_tokens(path: str, request: dict[str, Any]) -> int:
+    if path == DECISIONS:  # a chat for each question
+        return count_questions(request) * _chat_template_tokens(request)
     if "messages" in request or path == RESPONSES:
         return _chat_template_tokens(request)
     if documents := _first(request, _PAIRS[1]):
@@ -170,10 +174,14 @@ def count_call_arguments(request: dict[str, Any]) -> int:
     return count
 
 
-def _repeated_query(request: dict[str, Any]) -> list[Count]:
-    query, documents = (_first(request, names) for names in _PAIRS)
-    repeats = _batch_size(documents, object) - 1
-    if not query or not repeats or _batch_size(query, str, dict) > 1:
+def _repeated_query(path: str, request: dict[str, Any]) -> list[Count]:
+    """Count the further readings of a query that has several documents, or of an input that has several questions."""
+    if path == DECISIONS:
+        query, repeats = request.get("input"), count_questions(request) - 1
+    else:
+        query, documents = (_first(request, names) for names in _PAIRS)
+        repeats = 0 if _batch_size(query, str, dict) > 1 else _batch_size(documents, object) - 1
+    if not query or not repeats:
         return []
     text = "".join(texts_in([query])).encode(errors="replace")
     estimate = max(len(text) // BYTES_PER_TOKEN, _batch_size(query, int))  # the latter for token ids

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from live_bridge.clock import Clock
 from live_bridge.config import MAX_REPLICAS, NodeSettings
+from live_bridge.engine.canaries import SHUTTING_DOWN
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import RESPONSES
@@ -70,7 +71,7 @@ class ReplicaMonitor(EngineMonitor):
     def record_speed(self, job: InFlightRequest, start_s: float | None = None) -> None:
         super().record_speed(job, start_s)
         if job.attempt.is_aborted and self.address:  # DNS lists a pod for a moment after it has been told to stop
-            self.canaries.note_draining(job)
+            self.canaries.note_refusal(job, SHUTTING_DOWN)
 
     async def poll(self) -> None:
         if self.address is None:

@@ -9,6 +9,7 @@ import pytest
 from live_bridge.duels.coordinator import answer_text
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
+from tests.live_bridge.api.sites import site
 from tests.live_bridge.real_nodes import ALWAYS, EVENTS, JSON, NEVER, Engine, running_nodes, steady
 
 KEY = [(b"x-api-key", b"sk-ann")]
@@ -53,6 +54,15 @@ async def test_messages_are_delegated_and_other_routes_stay_with_the_own_engine(
         audio = mine.asked[0]
         assert (audio.query, audio.header(b"content-type"), audio.header(b"x-api-key")) == ("a=b", form, None)
         assert [request.path for request in theirs.asked] == ["/v1/messages"]
+
+
+async def test_a_decision_reaches_the_engine_without_a_priority_field_and_no_checkpoint_route_does(tmp_path: Path) -> None:
+    async with site(tmp_path, **{"engine.priority_scheduling": True}) as own:
+        body = b'{"model":"m","input":"hi","questions":[{"type":"predicate","instructions":"Why?"}]}'
+        for path, status in ("/v1/decisions", 200), ("/checkpoint/prepare", 403), ("/v1/fault_tolerance/apply", 403):
+            with await own.client.request("POST", own.url + path, [(b"x-api-key", b"ample")], body) as reply:
+                assert reply.status == status
+        assert (own.engines[0].asked[-1].path, own.engines[0].asked[-1].body) == ("/v1/decisions", body)
 
 
 def test_judges_read_a_message() -> None:

@@ -1,18 +1,26 @@
-"""Replicas that stop together, drain or fill up: what their node concludes about the request, about them, and about itself."""
+"""Replicas that stop together, drain, pause or fault: what their node concludes about the request, about them, and about itself."""
 
 import asyncio
 import json
 
 import pytest
 
-from live_bridge.engine import canaries
+from live_bridge.engine import attempt_loop, canaries
 from live_bridge.engine.shared_probe import SharedProbe
-from live_bridge.execution.aborts import is_drain_error
-from tests.live_bridge.api.sites import CHAT, RERANK, TEXT, buyer_and_seller, site, until
-from tests.live_bridge.real_nodes import JSON, status
+from live_bridge.errors import UserError
+from live_bridge.execution.aborts import is_drain_error, is_fault_error, is_pause_error
+from live_bridge.node.command_client import CommandClient
+from live_bridge.scheduler import routing, state_machine
+from live_bridge.tools.doctor import Doctor
+from tests.live_bridge.api.sites import CHAT, MESSAGES, RERANK, RESPONSES, TEXT, buyer_and_seller, site, until
+from tests.live_bridge.real_nodes import EVENTS, JSON, broken_off, status
 
 SHUTDOWN = "cannot schedule new futures after shutdown"
 DRAINING = status(500, json.dumps({"error": {"message": SHUTDOWN, "code": 500}}).encode())
+FAULT = "The engine has faulted and cannot accept new requests. Please try again later or on a different instance."
+FAULTED = status(503, json.dumps({"error": {"message": FAULT, "code": 503}}).encode())
+PAUSE = {"message": "Generation is paused. Please retry after it resumes.", "type": "ServiceUnavailableError", "code": 503}
+PAUSED = status(503, json.dumps({"error": PAUSE}).encode())
 ABORTING = status(200, b'{"choices": [{"index": 0, "finish_reason": "abort"}]}')
 BROKEN = status(500, b'{"error": {"message": "out of order"}}')
 NO_UPSTREAM = status(502, b"Bad Gateway")
@@ -61,7 +69,7 @@ def fail_first(own, *scripts):
 
 
 @pytest.mark.parametrize("path", PATHS)
-@pytest.mark.parametrize("script", [ABORTING, DRAINING], ids=["abort", "drain"])
+@pytest.mark.parametrize("script", [ABORTING, DRAINING, FAULTED], ids=["abort", "drain", "fault"])
 async def test_the_third_replica_serves_what_two_stopping_ones_have_not(tmp_path, path, script):
     async with site(tmp_path, 3) as own:
         fail_first(own, script, script)
@@ -136,7 +144,7 @@ async def test_a_draining_engine_finishes_its_requests_and_gets_new_ones_only_on
         await until(lambda: monitor.alive)
 
 
-@pytest.mark.parametrize("script", [DRAINING, BROKEN, ABORTING], ids=["drain", "error", "abort"])
+@pytest.mark.parametrize("script", [DRAINING, BROKEN, ABORTING, FAULTED], ids=["drain", "error", "abort", "fault"])
 async def test_a_node_is_not_ready_while_its_engine_passes_probes_and_serves_nobody(tmp_path, script):
     async with site(tmp_path, **OFTEN) as own:
         monitor = own.node.engines.first
@@ -194,6 +202,7 @@ SYNONYM = {"id": "large", "root": "/weights"}
         pytest.param(LARGE, ["large"], BROKEN, id="the other model is unused"),
         pytest.param(LARGE, ["m", "large"], ABORTING, id="aborts"),
         pytest.param(LARGE, ["m", "large"], DRAINING, id="one backend of a gateway drains"),
+        pytest.param(LARGE, ["m", "large"], FAULTED, id="one backend of a gateway has faulted"),
         pytest.param(ADAPTER, ["m", "large"], BROKEN, id="adapter"),
         pytest.param(ADAPTER, ["large"], BROKEN, id="the adapter's base is unused"),
     ],
@@ -261,9 +270,67 @@ async def test_a_node_whose_engine_serves_nobody_is_ready_for_the_models_of_its_
         assert (await readiness(buyer), await ask(buyer)) == (200, (200, None))
 
 
-def test_an_error_that_quotes_a_request_is_no_drain():
-    quoted = json.dumps({"message": SHUTDOWN})
-    assert not is_drain_error(500, json.dumps({"error": {"message": f"cannot fetch {quoted}"}}).encode())
+def in_stream(error):
+    async def script(request, response):
+        response.start(200, EVENTS)
+        await response.write(b"data: %b\n\n" % json.dumps(error).encode())
+        response.end()
+
+    return script
+
+
+@pytest.mark.parametrize(
+    ("path", "fields", "refusals"),
+    [
+        (CHAT, {"n": 2}, [PAUSED] * 5),
+        (CHAT, {"stream": True}, [in_stream({"error": PAUSE})] * 3),
+        (CHAT, {}, [status(503, b'{"error":"The model is currently scaling. Please try again later."}')] * 3),
+        (MESSAGES, {"stream": True}, [in_stream({"type": "error", "error": {"message": PAUSE["message"]}})] * 3),
+        (RESPONSES, {"stream": True, "store": False}, [broken_off(0, b'data: {"type":"response.created"}\n\n'), PAUSED] * 2),
+        (RERANK, {}, [PAUSED] * 3),
+    ],
+    ids=["choices", "stream", "scaling", "messages", "responses", "unscheduled"],
+)
+async def test_a_request_waits_for_a_paused_engine(tmp_path, monkeypatch, path, fields, refusals):
+    monkeypatch.setattr(attempt_loop, "PAUSE_POLL_S", 0.0)
+    async with site(tmp_path, tick_s=0.02) as own:
+        fail_first(own, *refusals)
+        assert await ask(own, path, **fields) == (200, None)
+        *paused, last = own.job.attempts
+        assert last.is_served and paused and all(one.is_paused for one in paused)
+
+
+async def test_a_request_leaves_a_paused_engine_for_its_replica(tmp_path):
+    async with site(tmp_path, 2, tick_s=0.02) as own:
+
+        async def pause(request, response):
+            own.engines[1 - own.job.engine].script = own.answer
+            await PAUSED(request, response)
+
+        for engine in own.engines:
+            engine.script = pause
+        assert await ask(own) == (200, None)
+
+
+async def test_a_faulted_engine_is_named_to_users_and_by_doctor(tmp_path, monkeypatch):
+    monkeypatch.setattr(state_machine, "DOWN_PATIENCE_S", 0.0)
+    monkeypatch.setattr(routing, "DOWN_PATIENCE_S", 0.0)
+    async with site(tmp_path, tick_s=0.02, **OFTEN) as own:
+        own.engines[0].script = FAULTED
+        assert (await ask(own))[0] >= 500
+        with await own.client.request("POST", own.url + TEXT, [(b"x-api-key", b"ample")], b'{"prompt": "hi"}') as reply:
+            assert reply.status == 503 and b"has faulted" in await reply.body(1 << 20)
+        async with CommandClient({own.url: tmp_path}) as client:
+            doctor = Doctor(own.node.settings, client)
+            await doctor.node()
+            with pytest.raises(UserError, match="has faulted"):
+                await doctor.engine(own.node.settings.per_entry()[0])
+
+
+@pytest.mark.parametrize(("text", "matches"), [(SHUTDOWN, is_drain_error), (FAULT, is_fault_error), ("paused", is_pause_error)])
+def test_an_error_that_quotes_a_request_says_nothing_about_the_engine(text, matches):
+    for quoted in json.dumps({"message": text}), repr(text):
+        assert not matches(503, json.dumps({"error": {"message": f"cannot fetch {quoted}"}}).encode())
 
 
 async def test_callers_share_a_probe_that_begins_after_their_call_and_survives_a_cancelled_one():

@@ -33,6 +33,9 @@ def chat(**part) -> dict:
         ({"tools": [{"type": "namespace", "tools": [{"type": "mcp"}]}, {"type": "web_search"}]}, "tools web_search"),
         ({"tools": [{"type": "web_search_preview"}], "modalities": ["audio"]}, "tools modalities"),
         ({"chat_template_kwargs": {"reasoning_effort": "high"}, "prediction": {}, "modalities": ["text"]}, ""),
+        ({"prompt_cache_options": {"ttl": "30m", "mode": "explicit", "prewarm": False}}, ""),
+        ({"prompt_cache_options": {"prewarm": True}}, "prompt_cache_options"),
+        ({"prompt_cache_options": {"comparison_response_id": "resp_1"}}, "prompt_cache_options"),
         (chat(image_url=URL), "media_url"),
         (chat(image_url={"url": URL}, uuid="a"), "media_url uuid"),
         (chat(type="tool_result", content=[{"source": {"type": "url", "url": URL}}]), "media_url"),
@@ -53,6 +56,12 @@ def test_a_body_that_cannot_be_sized_is_restricted(body: bytes) -> None:
 def test_documents_pass_for_reranking_but_not_their_urls() -> None:
     body = {"query": "a", "documents": {"content": [{"image_url": {"url": URL}}]}}
     assert restricted_fields("/v1/rerank", orjson.dumps(body)) == {OTHER_ROUTE, "media_url"}
+
+
+@pytest.mark.parametrize(("count", "names"), [(16, []), (17, ["questions"])])
+def test_a_decision_may_have_as_many_questions_as_a_chat_has_choices(count: int, names: list[str]) -> None:
+    body = {"input": "a", "questions": [{"type": "predicate", "instructions": "b"}] * count}
+    assert restricted_fields("/v1/decisions", orjson.dumps(body)) == {OTHER_ROUTE, *names}
 
 
 async def test_restricted_fields_reach_only_an_executor_that_allows_them(tmp_path: Path) -> None:

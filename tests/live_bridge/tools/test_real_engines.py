@@ -12,6 +12,7 @@ from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
+from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.engine.process import environment_of
 from live_bridge.errors import UserError
@@ -219,6 +220,20 @@ async def test_a_server_is_left_as_it_was_found_after_a_cancellation(tmp_path, w
                 timeout.reschedule(0)
                 await asyncio.Event().wait()
         assert await server.monitor.is_sleeping() != was_running
+
+
+@pytest.mark.parametrize(
+    ("status", "text"), [(500, "'out of memory'; the engine's own log"), (401, "api_key_file"), (404, "VLLM_SERVER_DEV_MODE")]
+)
+async def test_a_failed_wake_gives_the_engines_reason(tmp_path, status, text):
+    async def answer(request, response):
+        page = (status, {"error": {"message": "out of memory"}}) if request.method == "POST" else (200, {"is_sleeping": True})
+        response.send(page[0], [], json.dumps(page[1]).encode())
+
+    async with serving(answer) as (client, url):
+        settings = real_engines.settings_of({"kind": "vllm", "url": url, "release": "sleep"}, {}, tmp_path)
+        with pytest.raises(UserError, match=text):
+            await EngineDriver(settings, client, real_engines.Server(settings, client).monitor).start()
 
 
 async def test_servers_with_sleep_mode_keep_the_market_of_the_card(tmp_path):

@@ -43,6 +43,7 @@ MESSAGE_EVENTS = [named("content_block_delta", delta={"text": SAID}), named("mes
 COHERE_EVENTS = [named("content-delta", delta={"text": SAID}), named("message-end", delta={"usage": FLOATS})]
 SCREENSHOT = [{"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": encoded(2560, 1440, "PNG")}}]
 DOCUMENTS = ["a dog"] * 50
+DECISIONS = {"input": [{"role": "user", "content": TEXT}] * 10, "questions": [{"type": "predicate", "instructions": "Why?"}] * 16}
 CASES = {
     "plain": chat(question()),
     "stream": stream(question(), 12, 21),
@@ -93,6 +94,7 @@ CASES = {
     **{path: Case(path, {"prompt": TEXT}, {"content": SAID} | LLAMA, 250, 21) for path in ("/completion", "/infill")},
     **{path: reading(path, {"query": TEXT, "documents": DOCUMENTS}, 14_000) for path in ("/rerank", "/v1/rerank", "/v2/rerank")},
     **{path: reading(path, {"text_1": TEXT, "text_2": DOCUMENTS}, 10_250) for path in ("/score", "/v1/score")},
+    "16 decisions": Case("/v1/decisions", DECISIONS, {"usage": {"input_tokens": 16 * 2300, "output_tokens": 16}}, 16 * 2300, 16),
     "generative scoring": reading("/generative_scoring", {"query": TEXT, "items": DOCUMENTS}, 10_250),
     **{path: reading(path, {"input": TEXT}, 202) for path in ("/classify", "/pooling", "/v1/systemone")},
 }
