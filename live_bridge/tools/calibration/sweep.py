@@ -1,6 +1,7 @@
 """Measures an idle engine with one batch at a time, and fits the coefficients of `wwwserve.market.engine_model` to the results."""
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -11,6 +12,8 @@ from live_bridge.tools.calibration.probe import Probe, ProbeError, Timing
 REPEATS = 3
 _REPEAT_S = 10.0
 """A batch is not measured again after this time: on a slow engine, the prefill of the largest takes a minute."""
+_AGREEMENT = 0.02
+"""Nor after two measurements that differ by less: the median of three would lie between them."""
 DECODE_TOKENS = 48
 MAX_DECODE_TOKENS = 768
 HINGES = (0, 16, 32, 64, 96, 128, 192, 256, 384, 512)
@@ -107,6 +110,8 @@ async def decode_step(probe: Probe, batch: int, prompt: int) -> Decode:
             continue
         steps.append(step_s)
         sizes.append(context)
+        if len(steps) == 2 and math.isclose(*steps, rel_tol=_AGREEMENT):
+            break
     return Decode(batch, batch * float(np.mean(sizes)), float(np.median(steps)))
 
 
