@@ -38,11 +38,17 @@ def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> Batc
 
 
 def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict[str, list[float]]:
-    """Return welfare, attainment and dollars by episode."""
+    """Return welfare, attainment, dollars and the share of decisions that were handed over, by episode."""
     first_levels = (*WARM_UP_ACTION, middle_price(len(batch.terms.markups))) if warm_up and batch.terms.elastic else None
     scores = Scores.of(batch, play_episodes(batch, policy, first_levels=first_levels))
     dollars = scores.dollars.sum(axis=1) if batch.terms.elastic else np.zeros(batch.networks)
-    return {"welfare": scores.welfare.tolist(), "slo_attainment": scores.attainment.tolist(), "dollars": dollars.tolist()}
+    columns = {
+        "welfare": scores.welfare,
+        "slo_attainment": scores.attainment,
+        "dollars": dollars,
+        "handed_over": scores.handed_over,
+    }
+    return {name: values.tolist() for name, values in columns.items()}
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -8,10 +8,11 @@ import tomllib
 from dataclasses import asdict
 from pathlib import Path
 
-from benchmarks.live.report import LOCAL_FLAGS, summary_of
+from benchmarks.live.report import LOCAL_FLAGS
 from benchmarks.measure import ROOT
 from benchmarks.results import FIGURES, fill
 from live_bridge.tools.check.steps import read_observations
+from live_bridge.tools.check.summary import Summary
 from live_bridge.tools.compare import behaviour, behaviour_plot
 from wwwserve.plotting import default_style
 
@@ -35,7 +36,7 @@ def main() -> None:
     content["command"] = shlex.join(arg for arg in shlex.split(content["command"]) if not arg.startswith(LOCAL_FLAGS))
     observed = read_observations(folder, content["runs"])
     content["behaviour"] = {role: [*map(asdict, behaviour.differences(episodes))] for role, episodes in observed.items()}
-    summary = summary_of(content)
+    summary = Summary.from_json(content)
     content |= {key: getattr(summary, key) for key in ("verdict", "control_verdict", "is_due_to_policy", "is_predicted")}
     RESULT.write_text(json.dumps({"commit": args.commit, "release": release} | content, indent=1) + "\n", encoding="utf-8")
     with default_style():

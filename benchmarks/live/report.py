@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import fields
 from statistics import fmean
 from typing import Any
 
@@ -10,22 +9,10 @@ from live_bridge.scheduler.engines import POLICY
 from live_bridge.tools.check.fine_tuning import quote_note
 from live_bridge.tools.check.planning import tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
-from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
-from live_bridge.tools.compare.behaviour import EntryDifference
 from wwwserve.agents.benchmark.reports import markdown
 
 LOCAL_FLAGS = "--out=", "--python="
-
-
-def summary_of(results: Mapping[str, Any]) -> Summary:
-    """Read a check.json."""
-    values = {field.name: results[field.name] for field in fields(Summary) if field.name in results}
-    values["design"] = Design(**results["design"])
-    values["candidates"] = [Design(**design) for design in results["candidates"]]
-    flagged = results.get("behaviour", {})
-    values["behaviour"] = {role: [EntryDifference(**entry) for entry in entries] for role, entries in flagged.items()}
-    return Summary(**values)
 
 
 def _release_note(results: Mapping[str, Any]) -> str:
@@ -33,7 +20,7 @@ def _release_note(results: Mapping[str, Any]) -> str:
 
 
 def check_tables(results: Mapping[str, Any]) -> str:
-    summary = summary_of(results)
+    summary = Summary.from_json(results)
 
     def both_worlds(role: str, metric: str) -> str:
         return " / ".join(f"{summary.values(role, world, metric).mean():,.1f}" for world in WORLDS)

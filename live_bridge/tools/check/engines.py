@@ -27,7 +27,8 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.cluster.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, parallelism, select_devices
+from live_bridge.tools.check import sharing
+from live_bridge.tools.cluster.hardware import MEMORY_SHARE, Gpu, Hardware, Placement, parallelism, select_devices
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from live_bridge.tools.cluster.real_engines import POLL_S, Server, settings_of
 from wwwserve.conf import ConfigError
@@ -54,6 +55,7 @@ _NOT_ESTIMATED = (
     *("--enforce-eager", "--cpu-offload", "--offload", "--dtype", "--no-enable-chunked-prefill", "--hf-overrides", "--revision"),
 )
 """Beginnings of the flags whose effect only a calibration shows."""
+_STEP_COSTS = "weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s"
 TIMEOUT_S = 3600
 """Of a start, which may download the model, and of a stop, which may wait for a start on the same GPU."""
 
@@ -69,6 +71,13 @@ class Engine:
     gpus: tuple[Gpu, ...] = ()
     description: str = ""  # a profile or GPU:MODEL, for the estimate of a dry run; empty if unknown
     args: list[str] = field(default_factory=list)  # of vLLM
+    sharers: int = 1  # engines on its GPUs or its core
+    ballast: list[str] = field(default_factory=list)  # the command that keeps its share busy
+
+    @property
+    def turns(self) -> object:
+        """Engines with equal values start and stop in turn: while vLLM sizes its cache, it counts all memory of its GPU."""
+        return self.gpus if self.gpus and not option(self.args, "--kv-cache-memory-bytes") else id(self)
 
 
 async def at_urls(urls: Sequence[str], overrides: dict[str, Any]) -> list[Engine]:
@@ -98,20 +107,18 @@ def probe_of(server: Server, client: HttpClient) -> HttpProbe:
 
 
 def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Sequence[str], folder: Path) -> list[Engine]:
-    """Place vLLM servers on this host: by default one for each model or GPU, and at least two.
+    """Place vLLM servers on this host: by default one for each of several models, or as `sharing.default_count` says.
 
     errors   UserError for what would keep one from starting
     """
-    gpus_each = gpus_per_engine(args)
-    count = count or (len(models) if len(models) > 1 else max(len(host.gpus) // gpus_each, 2))
+    count = count or (len(models) if len(models) > 1 else sharing.default_count(host, models[0], args))
     engines = []
-    for number, port in enumerate(reserve_ports(count)):
+    for number, (port, placement) in enumerate(zip(reserve_ports(count), sharing.placements(host, count, args), strict=True)):
         model = models[number % len(models)]
-        placement = host.place(number, count, gpus_each)
         select_devices(placement.gpus, args)
         host.check_launch(model, args, placement)
         url = f"http://127.0.0.1:{port}"
-        all_args = _serving_args(args, placement.args_beside(args))
+        all_args = _serving_args(args, [*placement.args_beside(args), *sharing.shared_args(model, args, placement)])
         label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
         files = sorted((file.name, file.stat().st_mtime_ns) for file in Path(model).glob("*") if file.is_file())
         engines.append(
@@ -125,6 +132,8 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
                 gpus=placement.gpus,
                 description=_description(model, placement, all_args),
                 args=all_args,
+                sharers=placement.sharers,
+                ballast=sharing.ballast_command(host.python, placement, url),
             )
         )
     return engines
@@ -137,16 +146,17 @@ def _serving_args(args: Sequence[str], of_placement: Sequence[str] = ()) -> list
     return with_defaults(defaults, [*of_placement, *args])
 
 
-def described(names: Sequence[str], count: int | None, args: Sequence[str], folder: Path) -> list[Engine]:
+def described(names: Sequence[str], count: int | None, args: Sequence[str], folder: Path, sharers: int = 1) -> list[Engine]:
     """Return engines with these profiles in turn, and without a command. Raises ConfigError, UserError."""
     config_args(args)
     all_args = _serving_args(args)
     context = int(option(all_args, "--max-model-len") or CONTEXT)
     engines = []
-    for number, port in enumerate(reserve_ports(count or max(len(names), 2))):
+    for number, port in enumerate(reserve_ports(count or (len(names) if len(names) > 1 else sharing.USUAL_COUNT))):
         name = names[number % len(names)]
         settings = _switched(f"http://127.0.0.1:{port}", folder, number, all_args)
-        engine = Engine(name, settings, [], context, description=name, args=all_args)
+        label = name if sharers == 1 else f"1/{sharers} of {name}"
+        engine = Engine(label, settings, [], context, description=name, args=all_args, sharers=sharers)
         engines.append(replace(engine, usual_cost_per_hour=estimated_profile(engine).cost_per_hour))
     return engines
 
@@ -155,7 +165,7 @@ def paced(engine: Engine, python: str, overrides: dict[str, Any]) -> Engine:
     """Run a described engine as paced vLLM. Nodes and simulator still get only its calibration. Raises LaunchError."""
     settings = settings_of({"kind": "paced", "url": engine.settings["url"]}, overrides, Path()).engine
     pace = Pace(estimated_profile(engine), settings.paced_slowdown, settings.paced_noise)
-    label = f"vLLM {check_paced(python)}, paced like {engine.description}"
+    label = f"vLLM {check_paced(python)}, paced like {engine.label}"
     launch = paced_command(python, pace, settings.url, engine.args)
     return replace(engine, label=label, identity=[label, repr(pace), engine.args, *config_args(engine.args)], command=launch)
 
@@ -171,14 +181,22 @@ def estimated_profile(engine: Engine) -> EngineProfile:
     places = MAX_BATCH
     if is_description(name):
         options["max_num_seqs"] = int(option(args, "--max-num-seqs") or places)
+        if engine.sharers > 1:
+            options.setdefault("gpu_memory_utilization", MEMORY_SHARE / engine.sharers)
         profile = EngineProfile(**derive_profile(with_options(name, options), parallelism(args)))
         places = min(places, profile.max_num_seqs * data_parallel_ranks(args))  # recurrent states may leave fewer than the flag
     else:
         profile = with_card_defaults(load_profile(name), name, "vllm")
+        profile = replace(profile, kv_blocks=profile.kv_blocks // engine.sharers)
         if options:
             warn_once(f"--vllm-args: the profile {name} is fixed, and ignores {', '.join(options)}; use --profiles GPU:MODEL")
-    profile = with_scheduler_args(profile, args)
-    return replace(profile, max_num_seqs=min(profile.max_num_seqs, places))
+    profile = slowed(with_scheduler_args(profile, args), engine.sharers)
+    return replace(profile, max_num_seqs=min(profile.max_num_seqs, places), cost_per_hour=profile.cost_per_hour / engine.sharers)
+
+
+def slowed(profile: EngineProfile, factor: float) -> EngineProfile:
+    """Multiply the time of every step."""
+    return replace(profile, **{name: factor * getattr(profile, name) for name in _STEP_COSTS})
 
 
 def _model_options(args: Sequence[str]) -> dict[str, object]:
@@ -197,7 +215,7 @@ def _description(model: str, placement: Placement, args: Sequence[str]) -> str:
     cards = {_card(gpu.name) for gpu in placement.gpus}
     if len(cards) != 1 or not all(cards):
         return ""
-    return f"{cards.pop()}:{model}:tp={parallel_size(args, 'tensor')}:gpu_memory_utilization={memory_share(args)}"
+    return f"{cards.pop()}:{model}:tp={parallel_size(args, 'tensor')}"
 
 
 def _switched(url: str, folder: Path, number: int, args: Sequence[str]) -> dict[str, Any]:
@@ -212,7 +230,7 @@ def _switched(url: str, folder: Path, number: int, args: Sequence[str]) -> dict[
 def usual_cost(placement: Placement) -> float | None:
     """Return the dollars per hour of an engine's hardware; None if a GPU has no known price."""
     if not placement.gpus:
-        return CORE_COST_PER_HOUR
+        return CORE_COST_PER_HOUR / placement.sharers
     cards = [_card(gpu.name) for gpu in placement.gpus]
     return sum(GPUS[card].cost_per_hour for card in cards) / placement.sharers if all(cards) else None
 
@@ -246,7 +264,11 @@ async def supervised(engines: Sequence[Engine], client: HttpClient, folder: Path
                 switch = _switch_file(folder, number)
                 switch.unlink(missing_ok=True)
                 process = EngineProcess(engine.command, engine.settings["url"], switch.with_suffix(".log"), {})
-                tasks.append(group.create_task(_follow(switch, process, locks[engine.gpus or number], client)))
+                has_served = asyncio.Event()
+                tasks.append(group.create_task(_follow(switch, process, locks[engine.turns], has_served, client)))
+                if engine.ballast:
+                    ballast = EngineProcess(engine.ballast, process.url, folder / f"ballast-{number}.log", {})
+                    tasks.append(group.create_task(_run_ballast(ballast, has_served)))
             yield
             for task in tasks:
                 task.cancel()
@@ -254,8 +276,7 @@ async def supervised(engines: Sequence[Engine], client: HttpClient, folder: Path
         raise several.exceptions[0] from None
 
 
-async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, client: HttpClient) -> None:
-    """While vLLM loads, it counts every change of its GPU's memory as its own, so no other engine starts or stops there."""
+async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, has_served: asyncio.Event, client: HttpClient) -> None:
     try:
         while True:
             await _until(switch.exists)
@@ -268,6 +289,7 @@ async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, clien
                 if not switch.exists():
                     await process.stop()
                     continue
+            has_served.set()
             await _until(lambda: not switch.exists() or process.exit_status is not None)
             if process.exit_status is not None:
                 raise UserError(f"{process.url}: vLLM has ended with status {process.exit_status}; {process.log} says why")
@@ -276,6 +298,17 @@ async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, clien
     finally:
         await process.stop()
         switch.unlink(missing_ok=True)
+
+
+async def _run_ballast(ballast: EngineProcess, has_served: asyncio.Event) -> None:
+    """Begin after the engine's first start, which compiles. If it fails, the measured isolation shows what that does."""
+    await has_served.wait()
+    try:
+        await ballast.start()
+        await _until(lambda: ballast.exit_status is not None)
+        warn_once(f"{ballast.log}: the process that keeps an idle engine's share busy has ended: {ballast.tail(1)}")
+    finally:
+        await ballast.stop()
 
 
 async def _until(condition: Callable[[], bool]) -> None:

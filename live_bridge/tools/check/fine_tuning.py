@@ -2,14 +2,19 @@
 
 import asyncio
 import importlib.util
+import json
+import math
 import os
 import re
 import shutil
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
+from itertools import product
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import numpy as np
@@ -17,20 +22,31 @@ import yaml
 
 from live_bridge.engine.log_files import last_lines
 from live_bridge.errors import UserError
-from live_bridge.tools.check import demand, sizing
+from live_bridge.tools.check import demand, sizing, store, variants
 from live_bridge.tools.check.experiment import Experiment
+from live_bridge.tools.check.store import Result, say
+from live_bridge.tools.check.variants import FASTER, SLOW_START_S, SLOWER, Variant
 from wwwserve.agents.policies.registry import CARD_FILE, quote_on, read_card
 from wwwserve.conf import ConfigError
+from wwwserve.market.engine_model import decode_s
+from wwwserve.market.profile import EngineProfile
 from wwwserve.market.quote_function import Kind
 from wwwserve.packages import install_command
 from wwwserve.reserve_model import FALLBACK
 
-NAME = "finetuned"
+NAME, START = "finetuned", "ppo_waves"
 PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
 MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 """Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
-CANDIDATES, CHOICE_SAMPLES = 3, 128
-"""Policies that are trained side by side, and the simulated episodes on which one is chosen."""
+CANDIDATES = (
+    {"epochs": 2, "minibatch": 1024, "learning_rate": 0.003, "gae_lambda": 0.8},
+    {"epochs": 4, "minibatch": 512, "learning_rate": 0.003, "gae_lambda": 0.8},
+    {"epochs": 5, "minibatch": 512, "learning_rate": 0.005, "gae_lambda": 0.9},
+)
+"""They train side by side. Fast engines need large updates, which on others may end in a policy that hardly releases."""
+TWINS = (1.0, 30.0, 60.0), (SLOWER, 12.0, 50.0), (FASTER, 45.0, 75.0), (1.2, 70.0, 110.0)
+"""The scenarios of a training: the time of a step over the description's, and the range of the start times in seconds."""
+HORIZON_S = 1200.0
 MAX_SEED = 1_000_000
 """Keeps the candidates' seeds below those of all evaluations."""
 PROGRESS_EVERY_S = 30.0
@@ -38,22 +54,86 @@ WITHOUT_GPUS = {"CUDA_VISIBLE_DEVICES": "", "HIP_VISIBLE_DEVICES": ""}
 """The trainer needs none, and must not open a context on a card that vLLM has filled."""
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
-LEARNER = {"balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
+LEARNER = {"balance": "false", "gamma": 0.95, "networks": 8}
 """Small batches suit a short training."""
+COMMIT_ONLY = {"agents.heads": "[commit]", "agents.fixed_levels": "{accept:4,forward:1,price:1}", "quote_search.start": "always_on"}
+"""Without --policy. Levels that are drawn at random, and a learned quote, add noise to the few steps of this training."""
 
 
-def check_packages() -> None:
-    for name in PACKAGES:
-        if importlib.util.find_spec(name) is None:
-            raise ConfigError(f"command line: --fine-tune needs the package {name}; {install_command(name)}")
+def missing_package() -> str | None:
+    return next((name for name in PACKAGES if importlib.util.find_spec(name) is None), None)
 
 
-async def check_settings(experiment: Experiment, profiles: Sequence[str], folder: Path) -> None:
-    """Let the trainer read its settings. Raises ConfigError."""
-    args = await write_twin(before_training(experiment, 0.0), profiles, folder)
+async def check_settings(experiment: Experiment, profiles: Sequence[EngineProfile], folder: Path) -> None:
+    """Refuse a training that cannot run, unless the experiment's folder has its result. Raises ConfigError."""
+    if _finished(experiment):
+        return
+    if name := missing_package():
+        raise ConfigError(
+            f"--out: {experiment.folder} has no policy that was fine-tuned with these settings, and a training needs the package "
+            f"{name}. Copy the folder of a --dry-run there, name a --policy, or run: {install_command(name)}"
+        )
     log = folder / "train.log"
-    if await _run_trainer([*args, "tracking=none", "--cfg=job"], log):
-        raise ConfigError(f"--fine-tune: {last_lines(log, 3)}")
+    settings = await write_twins(replace(experiment, load=0.01), profiles, folder)
+    if await _run_trainer([*_as_args(settings), "tracking=none", "--cfg=job"], log):
+        raise ConfigError(f"fine-tuning: {last_lines(log, 3)}")
+
+
+async def fine_tune(experiment: Experiment, profiles: Sequence[EngineProfile]) -> tuple[Experiment, Result]:
+    """Return the experiment with a policy for these engines, and the result of its training.
+
+    A finished training is reused if it was for similar engines, whatever their names. Without torch, the nearest one is.
+    """
+    host = {
+        "label": f"{len(profiles)} x {experiment.engines[0].label}",
+        "count": len(profiles),
+        "step_s": fmean(decode_s(profile, 32, 32 * 500) for profile in profiles),
+        "cost_per_hour": fmean(experiment.costs_per_hour),
+        "episode_s": experiment.episode_s,
+    }
+    result = min(_finished(experiment), key=lambda one: _distance(one["host"], host), default=None)
+    if result and _distance(result["host"], host) <= (False, SLOWER):
+        say("fine-tuning: reused")
+    elif result and (name := missing_package()):
+        say(f"fine-tuning: reused, since {name} is missing, although it was for other engines: {result['host']['label']}")
+    else:
+        work = partial(train, experiment, profiles, {"recipe": _recipe(experiment), "host": host})
+        result = await store.once(experiment.folder, "fine-tuning", [_recipe(experiment), host], work, resumes=True)
+        say(f"fine-tuning {result['start']} took {result['wall_s'] / 60:.1f} minutes")
+    policy = experiment.folder / result["folder"] / NAME
+    print(f"The policy is {policy}.", choice_note(result["scores"]), flush=True)
+    return replace(experiment, policies=(str(policy), experiment.policies[1])), result
+
+
+def _recipe(experiment: Experiment) -> str:
+    """Identify what the user has chosen for a training, in a way that holds on any machine."""
+    assert experiment.fine_tuning
+    shared = [one for one in experiment.settings if not one.startswith("node.") or one.startswith("node.capacity.")]
+    settings = [one for one in (*shared, *experiment.fine_tuning.settings) if not one.startswith("agents.warm_start=")]
+    files = store.file_digests(setting.partition("=")[2] for setting in settings)
+    start = store.policy_digest(_start_of(experiment))[1:]
+    return store.digest([settings, files, store.module_digests(str(settings)), start, experiment.fine_tuning.seed, experiment.load])
+
+
+def _start_of(experiment: Experiment) -> str:
+    assert experiment.fine_tuning
+    given = dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
+    return given.get("agents.warm_start", experiment.policies[0])
+
+
+def _finished(experiment: Experiment) -> list[Result]:
+    results = map(store.read_result, sorted(experiment.folder.glob("fine-tuning-*/result.json")))
+    return [result for result in results if result.get("recipe") == _recipe(experiment)]
+
+
+def _distance(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[bool, float]:
+    """Return whether two hosts differ in kind, and the larger factor between their steps and between their prices."""
+    factor = max(math.exp(abs(math.log(one[key] / other[key]))) for key in ("step_s", "cost_per_hour"))
+    return any(one[key] != other[key] for key in ("count", "episode_s")), factor
+
+
+def _as_args(settings: Mapping[str, object]) -> list[str]:
+    return [f"{key}={value}" for key, value in settings.items()]
 
 
 async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None = None) -> int:
@@ -68,45 +148,63 @@ async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None =
                     print(f"  {log.parent.name}: {line}", flush=True)
 
 
-async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Path) -> list[str]:
-    """Write the check's scenario with varied waves, and its market. Return the settings that train on them."""
-    assert experiment.fine_tuning and experiment.workload_s
-    simulation = await sizing.simulate(experiment, profiles, 2 * experiment.workload_s, folder, policies=())
-    env = simulation["env"] | {"name": "twin", "wave": demand.varied_wave(experiment.workload_s), "engine_jitter": ENGINE_JITTER}
-    env |= {"max_requests": None, "max_duels": None}  # sized for the new waves
-    env["reward"]["latency"] = 0.0  # the welfare has no such term
-    for name, values in (("twin", env), ("market", simulation["market"])):
-        (folder / f"{name}.yaml").write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
-    requests_per_step = demand.mean_rps(env) * env["decision_interval_s"]
+async def write_twins(experiment: Experiment, profiles: Sequence[EngineProfile], folder: Path) -> dict[str, object]:
+    """Write the check's scenario with varied engines and waves, and its market. Return the settings that train on them."""
+    assert experiment.fine_tuning
+    start_s = max(profile.start_s for profile in profiles)
+    *twins, (slowdown, low_s, high_s) = TWINS
+    twins.append((slowdown, low_s, max(high_s, 1.1 * start_s)))
+    horizon_s = experiment.whole_intervals_s(max(HORIZON_S, experiment.first_episode_s(start_s)))
+    files = [folder / (f"twin-{number}.yaml" if number else "twin.yaml") for number in range(len(twins))]
+
+    async def write(file: Path, slowdown: float, *starts_s: float) -> sizing.Samples:
+        own = file.with_suffix("")
+        varied = Variant(slowdown, start_s).write_profiles(profiles, own)
+        simulation = await sizing.simulate(experiment, varied, horizon_s, own, policies=())
+        wave = demand.varied_wave(experiment.first_episode_s(fmean(starts_s)))
+        env = simulation["env"] | {"name": file.stem, "wave": wave, "engine_jitter": ENGINE_JITTER}
+        env |= {"max_requests": None, "max_duels": None}  # sized for the new waves
+        env["reward"]["latency"] = 0.0  # the welfare has no such term
+        env["providers"] = [provider | {"start_s": [*starts_s]} for provider in env["providers"]]
+        file.write_text(yaml.safe_dump(env, sort_keys=False), encoding="utf-8")
+        return simulation
+
+    first, *_ = await asyncio.gather(*(write(file, *twin) for file, twin in zip(files, twins, strict=True)))
+    (folder / "market.yaml").write_text(yaml.safe_dump(first["market"], sort_keys=False), encoding="utf-8")
+    requests_per_step = demand.mean_rps(first["env"]) * first["env"]["decision_interval_s"]
     steps = min(max(round(MAX_REQUESTS / requests_per_step), MIN_STEPS), MAX_STEPS)
     steps = round(steps * min(max(len(profiles) / 4, 1.0), 2.0))  # more providers fill an update with fewer episodes
     settings: dict[str, object] = {
         "preset": "finetune",
-        "env": folder / "twin.yaml",
+        "env": files[0],
+        "mixture": json.dumps([*map(str, files[1:])], ensure_ascii=False),
         "market": folder / "market.yaml",
         "name": NAME,
         "finetune.keep_limits": "true",  # it learns under the limits that it will run under
+        "agents.warm_start": _start_of(experiment),
     }
     settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
     # A check measures the welfare of all providers, so they learn to cooperate. Many peers at full weight add too much noise.
     settings["agents.peer_weight"] = 1.0 if len(profiles) <= 4 else 0.7
     settings |= {"agents.steps": steps, "agents.heads": "null", "quote_search.share": 0}  # no search unless asked for
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
-    settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
-    return [f"{key}={value}" for key, value in settings.items()]
+    given = dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
+    return settings | ({} if given.keys() & {"agents.warm_start", "agents.heads"} else COMMIT_ONLY) | given
 
 
-async def train(experiment: Experiment, profiles: Sequence[str], folder: Path) -> dict[str, Any]:
+async def train(experiment: Experiment, profiles: Sequence[EngineProfile], about: Result, folder: Path) -> Result:
     """Train the candidates, or continue from their checkpoints, and copy the best one into `folder`. Raises UserError."""
     assert experiment.fine_tuning
     begun_s = time.monotonic()
     group = (os.environ.get("WANDB_RUN_GROUP") or f"check-{folder.name}") if experiment.fine_tuning.uses_wandb else None
-    args = [*await write_twin(experiment, profiles, folder), "tracking=wandb" if group else "tracking=none"]
-    candidates = [folder / f"candidate-{number + 1}" for number in range(CANDIDATES)]
+    settings = await write_twins(experiment, profiles, folder) | {"tracking": "wandb" if group else "none"}
+    candidates = [folder / f"candidate-{number + 1}" for number in range(len(CANDIDATES))]
     try:
         async with asyncio.TaskGroup() as tasks:
-            for seed, candidate in enumerate(candidates, CANDIDATES * experiment.fine_tuning.seed):
-                tasks.create_task(_train_candidate([*args, f"seed={seed}"], candidate, group))
+            for number, (learner, candidate) in enumerate(zip(CANDIDATES, candidates, strict=True)):
+                own = {f"agents.{key}": value for key, value in learner.items()}
+                seed = len(CANDIDATES) * experiment.fine_tuning.seed + number
+                tasks.create_task(_train_candidate(_as_args(own | settings | {"seed": seed}), candidate, group))
     except ExceptionGroup as several:
         raise several.exceptions[0] from None
     scores = await _scores(experiment, profiles, candidates, folder)
@@ -115,8 +213,9 @@ async def train(experiment: Experiment, profiles: Sequence[str], folder: Path) -
     card = _replace_advice(folder / NAME)
     agents = card["config"]["agents"]
     wandb_ids = [file.stem.removeprefix("run-") for file in sorted(best.glob("wandb/*run-*/run-*.wandb"))]
-    return {
+    return about | {
         "start": agents["warm_start"],
+        "heads": agents["heads"],
         "steps": agents["steps"],
         "scores": scores,
         "quote": str(quote_on(card).kind),
@@ -135,28 +234,42 @@ async def _train_candidate(args: Sequence[str], folder: Path, wandb_group: str |
         raise UserError(f"{log}: the fine-tuning has failed: {last_lines(log, 3)}")
 
 
-async def _scores(experiment: Experiment, profiles: Sequence[str], candidates: Sequence[Path], folder: Path) -> list[float]:
-    """Score each candidate as `choice_note` says. Rare bad episodes hardly lower a mean, but add hours to a check."""
-    assert experiment.workload_s
-    samples = await sizing.simulate(
-        after_training(experiment, candidates[0], 0.0),
-        profiles,
-        experiment.workload_s,
-        folder,
-        policies=["always_on", *(str(candidate / NAME) for candidate in candidates)],
-        count=CHOICE_SAMPLES,
-        episode=sizing.CHOICE_EPISODE,
-    )
-    always_on, *welfare = (played["welfare"] for played in samples["played"])
-    return [float(gains.mean() - gains.std()) for gains in np.subtract(welfare, always_on)]
+async def _scores(
+    experiment: Experiment, profiles: Sequence[EngineProfile], candidates: Sequence[Path], folder: Path
+) -> list[float]:
+    """Score each candidate as `choice_note` says. Rare bad episodes hardly lower a mean, but may be the one that a user sees."""
+    start_s = max(profile.start_s for profile in profiles)
+    tried = [Variant(1.0, start_s), *(Variant(*pair) for pair in product((FASTER, SLOWER), sorted({start_s, SLOW_START_S})))]
+    policies = [*(str(candidate / NAME) for candidate in candidates), "always_on"]
+    experiment = replace(experiment, policies=(policies[0], policies[-1]))
+    outcomes = await variants.simulate(experiment, profiles, tried, policies, folder, sizing.CHOICE_EPISODE)
+    first_s = experiment.first_episode_s(start_s)
+    scores = [[(one.gains.mean() - one.gains.std()) * first_s / one.episode_s for one in row] for row in outcomes.values()]
+    return [*map(float, np.mean(scores, axis=0))]
 
 
 def choice_note(scores: Sequence[float]) -> str:
     listed = ", ".join(f"{score:+z,.0f}" for score in scores)
     return (
-        f"The policy is the best of {len(scores)} candidates, which scored {listed} on other simulated episodes. "
+        f"It is the best of {len(scores)} candidates, which scored {listed} on other simulated episodes. "
         "A score is the mean gain over always on, minus its standard deviation."
     )
+
+
+def notes(training: Mapping[str, Any]) -> Iterator[str]:
+    """Describe the result of `train`; that of an earlier release has fewer keys."""
+    yield (
+        f"Training began with {training['start']}, and took {training['steps']:,} agent-steps on other waves. "
+        f"In --out, {training['folder']} holds the policy as {NAME}, beside twin.yaml and market.yaml."
+    )
+    if "scores" in training:
+        yield choice_note(training["scores"])
+    if "host" in training:
+        yield f"It was trained for {training['host']['label']}, with varied steps and starts."
+    if heads := training.get("heads"):
+        yield f"It has learned only {' and '.join(heads)}; its other levels are fixed."
+    if note := quote_note(training):
+        yield note
 
 
 def quote_note(training: Mapping[str, Any]) -> str:
@@ -181,12 +294,3 @@ def _replace_advice(policy: Path) -> dict[str, Any]:
     card.pop("served", None)
     (policy / CARD_FILE).write_text(yaml.safe_dump(card, sort_keys=False), encoding="utf-8")
     return card
-
-
-def before_training(experiment: Experiment, start_s: float) -> Experiment:
-    """Give all lengths of an episode the same requests, so that one training serves them all."""
-    return replace(experiment, workload_s=sizing.lengths_s(experiment, start_s)[0])
-
-
-def after_training(experiment: Experiment, folder: Path, wall_s: float) -> Experiment:
-    return replace(experiment, policies=(str(folder / NAME), experiment.policies[1]), training_s=wall_s)

@@ -1,24 +1,22 @@
-"""The steps of a check that need only the engines' profiles: fine-tuning, control and size. A dry run ends after them."""
+"""The steps of a check that only simulate: the forecast of its first episode, and the control and size of its verdict."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from statistics import fmean
+from typing import Any
 
 import numpy as np
 
-from live_bridge.tools.check import control, fine_tuning, sizing
+from live_bridge.tools.check import control, sizing, store
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import interval_text
+from live_bridge.tools.check.store import Result
+from live_bridge.tools.check.variants import MIN_GAIN_SHARE, Outcome
 
-Result = dict[str, Any]
-Work = Callable[[Path], Awaitable[Result]]
-
-
-class Step(Protocol):
-    async def __call__(self, experiment: Experiment, name: str, work: Work, *, resumes: bool = False) -> Result:
-        """Do the work in a folder inside the experiment's, or return its stored result. The key `folder` names it."""
+HANDOVER_S, HANDOVER_SAMPLES = 3600.0, 4
+"""A policy hands over only after about 8 minutes, so that is simulated over several waves."""
 
 
 @dataclass(frozen=True)
@@ -30,51 +28,103 @@ class Plan:
     tuned_rule: Result | None = None  # name, and the policy's simulated gains over it; None where prices are fixed
 
 
-async def fine_tune(experiment: Experiment, profiles: Sequence[str], start_s: float, step: Step) -> tuple[Experiment, Result]:
-    """Return the experiment with the trained policy, and the result of its training."""
-    experiment = fine_tuning.before_training(experiment, start_s)
-    result = await step(experiment, "fine-tuning", partial(fine_tuning.train, experiment, profiles), resumes=True)
-    wall_s = result["wall_s"]
-    rent = wall_s / 3600 * sum(experiment.costs_per_hour)
-    print(f"Fine-tuning {result['start']} took {wall_s / 60:.1f} minutes, or ${rent:,.2f} of rent; the plan includes both.")
-    print(fine_tuning.choice_note(result["scores"]), fine_tuning.quote_note(result), flush=True)
-    return fine_tuning.after_training(experiment, experiment.folder / result["folder"], wall_s), result | {"dollars": rent}
+class Planner:
+    """Simulates an experiment on the profiles in these files. `inputs` identify them among the stored steps."""
 
+    def __init__(self, experiment: Experiment, profiles: Sequence[str], start_s: float, inputs: Any = None) -> None:
+        self._experiment, self._profiles, self._start_s, self._inputs = experiment, profiles, start_s, inputs
+        self._by_length: dict[float, sizing.Samples] = {}
 
-async def make_plan(experiment: Experiment, profiles: Sequence[str], start_s: float, step: Step) -> Plan:
-    """Size the experiment, and print the plan. Raises DeclinedError."""
-    by_length: dict[float, sizing.Samples] = {}
+    async def forecast(self) -> Result:
+        """Simulate episodes like the first one, and print what to expect."""
+        experiment = self._experiment
+        episode_s = experiment.first_episode_s(self._start_s)
+        samples = await self._sample(episode_s)
+        outcome = Outcome.of(episode_s, samples["played"][0], samples["played"][-1])
+        forecast: Result = {"baseline": experiment.policies[1], "gains": outcome.gains.tolist(), "gain_share": outcome.gain_share}
+        forecast["tuned_rule"] = await self._tuned_rule(episode_s)
+        if samples["env"]["limits"]["as_trained"]:
+            forecast |= await self._step("handover", episode_s, simulate_handover)
+        print(*forecast_notes(forecast), sep="\n", flush=True)
+        return forecast
 
-    async def add(name: str, simulate: Callable[..., Awaitable[Result]], episode_s: float) -> Result:
-        samples = by_length[episode_s]
+    async def plan(self) -> Plan:
+        """Size the verdict's experiment, and print the plan. Raises DeclinedError."""
+        experiment = self._experiment
+
+        async def sample(episode_s: float) -> sizing.Samples:
+            samples = await self._sample(episode_s)
+            if experiment.fine_tuning:
+                await self._add("control", control.simulate_control, episode_s)
+            return samples
+
+        candidates = await sizing.candidates(experiment, self._start_s, sample)
+        design = sizing.announce(experiment, candidates)
+        samples = self._by_length[design.episode_s]
+        best = await self._add("control", control.simulate_control, design.episode_s)
+        best["gains"] = np.subtract(samples["played"][0]["welfare"], best.pop("welfare")).tolist()
+        print(f"The control is {best['name']}. The simulated gain over it is {interval_text(np.array(best['gains']))}.", flush=True)
+        alone = None
+        if samples["target"]:
+            alone = await self._add("reserve", control.simulate_reserve_alone, design.episode_s)
+            alone["gains"] = np.subtract(alone.pop("welfare"), samples["played"][-1]["welfare"]).tolist()
+            print(reserve_alone_note(alone, design, experiment.policies[1]), flush=True)
+        if rule := await self._tuned_rule(design.episode_s):
+            print(tuned_rule_note(rule), flush=True)
+        return Plan(design, candidates, best, alone, rule)
+
+    async def _step(self, name: str, episode_s: float, simulate: Callable[..., Awaitable[Result]], *args: Any) -> Result:
+        experiment = self._experiment
+        training = experiment.fine_tuning and [experiment.fine_tuning.settings, experiment.fine_tuning.seed, experiment.workload_s]
+        inputs = [self._inputs, training, *map(store.policy_digest, experiment.policies)]
+        work = partial(simulate, experiment, self._profiles, episode_s, *args)
+        return await store.once(experiment.folder, f"{name}-{episode_s:g}s", inputs, work)
+
+    async def _sample(self, episode_s: float) -> sizing.Samples:
+        if episode_s not in self._by_length:
+            self._by_length[episode_s] = await self._step("simulation", episode_s, sizing.simulate)
+        return self._by_length[episode_s]
+
+    async def _add(self, name: str, simulate: Callable[..., Awaitable[Result]], episode_s: float) -> Result:
+        samples = self._by_length[episode_s]
         if name not in samples:
-            work = partial(simulate, experiment, profiles, episode_s, samples)
-            samples[name] = await step(experiment, f"{name}-{episode_s:g}s", work)
+            samples[name] = await self._step(name, episode_s, simulate, samples)
         return dict(samples[name])
 
-    async def sample(episode_s: float) -> sizing.Samples:
-        work = partial(sizing.simulate, experiment, profiles, episode_s)
-        by_length[episode_s] = await step(experiment, f"simulation-{episode_s:g}s", work)
-        if experiment.fine_tuning:
-            await add("control", control.simulate_control, episode_s)
-        return by_length[episode_s]
+    async def _tuned_rule(self, episode_s: float) -> Result | None:
+        has_prices = self._by_length[episode_s]["market"]["payment"]
+        return await self._add("rule", control.simulate_tuned_rule, episode_s) if has_prices else None
 
-    candidates = await sizing.candidates(experiment, start_s, sample)
-    design = sizing.announce(experiment, candidates)
-    samples = by_length[design.episode_s]
-    best = await add("control", control.simulate_control, design.episode_s)
-    best["gains"] = np.subtract(samples["played"][0]["welfare"], best.pop("welfare")).tolist()
-    print(f"The control is {best['name']}. The simulated gain over it is {interval_text(np.array(best['gains']))}.", flush=True)
-    alone = None
-    if samples["target"]:
-        alone = await add("reserve", control.simulate_reserve_alone, design.episode_s)
-        alone["gains"] = np.subtract(alone.pop("welfare"), samples["played"][-1]["welfare"]).tolist()
-        print(reserve_alone_note(alone, design, experiment.policies[1]), flush=True)
-    rule = None
-    if samples["market"]["payment"]:
-        rule = await add("rule", control.simulate_tuned_rule, design.episode_s)
-        print(tuned_rule_note(rule), flush=True)
-    return Plan(design, candidates, best, alone, rule)
+
+async def simulate_handover(experiment: Experiment, profiles: Sequence[str], episode_s: float, folder: Path) -> Result:
+    """Repeat the wave of an episode for HANDOVER_S, and return the share of its decisions that the policy hands over."""
+    settings = [f"env.wave.period_s=[{episode_s},{episode_s}]", *experiment.settings]
+    repeated = replace(experiment, settings=settings, workload_s=experiment.workload_s or episode_s)
+    horizon_s = experiment.whole_intervals_s(HANDOVER_S)
+    samples = await sizing.simulate(repeated, profiles, horizon_s, folder, policies=experiment.policies[:1], count=HANDOVER_SAMPLES)
+    return {"handed_over": fmean(samples["played"][0]["handed_over"])}
+
+
+def handover_note(share: float) -> str:
+    if share <= 0.5:
+        return ""
+    return (
+        f"This policy would mostly hand over: these engines or this demand lie outside its training, so within an hour the "
+        f"default provider takes {share:.0%} of its decisions. Add --fine-tune, or node.capacity.as_trained=false to let it decide."
+    )
+
+
+def forecast_notes(forecast: Result) -> Iterator[str]:
+    gains, share = np.array(forecast["gains"]), forecast["gain_share"]
+    doubt = f" That is below {MIN_GAIN_SHARE:.0%}, so one episode may well show a loss." if share < MIN_GAIN_SHARE else ""
+    yield (
+        f"In {len(gains)} simulated episodes with other requests, the policy's gain in welfare over {forecast['baseline']} is "
+        f"{interval_text(gains)}, and above 0 in {share:.0%} of them.{doubt}"
+    )
+    if forecast["tuned_rule"]:
+        yield tuned_rule_note(forecast["tuned_rule"])
+    if note := handover_note(forecast.get("handed_over", 0.0)):
+        yield note
 
 
 def reserve_alone_note(alone: Result, design: sizing.Design, baseline: str) -> str:

@@ -23,8 +23,8 @@ TARGET_POWER = 0.8
 LENGTHS_S = (300, 600, 1200, 2400, 4800)
 EPISODES = range(3, 31)
 """The candidates. Two episodes would leave no room for noise that the simulator lacks."""
-FINE_TUNED_LENGTHS_S = (600, 900, 1200)
-"""Near the periods of one training."""
+FINE_TUNED_LENGTHS = (1.0, 1.5, 2.0)
+"""Over that of the first episode, near which the periods of the training lie."""
 MIN_START_TIMES = 4
 """In an episode. A shorter one would end before a released engine is back, and hide the cost of the release."""
 SAMPLES = 64
@@ -33,6 +33,8 @@ SAMPLE_EPISODE = -1
 """Gives them a seed that no real run has."""
 CHOICE_EPISODE = -2
 """The fine-tuned policy and the control are chosen on episodes that neither size nor judge the check."""
+FIRST_EPISODE = -3
+"""That of the first report. It counts for no verdict, since a user may go on because of what it has shown."""
 Samples = dict[str, Any]
 """The output of wwwserve.agents.evaluation.sample_episodes."""
 
@@ -84,17 +86,18 @@ class Design:
 def lengths_s(experiment: Experiment, start_s: float = 0.0) -> list[float]:
     if experiment.episode_s:
         return [experiment.episode_s]
-    interval_s = experiment.decision_interval_s
     min_s = MIN_START_TIMES * start_s
-    usual_s = FINE_TUNED_LENGTHS_S if experiment.fine_tuning else LENGTHS_S
+    first_s = experiment.first_episode_s(start_s)
+    usual_s = [factor * first_s for factor in FINE_TUNED_LENGTHS] if experiment.fine_tuning else LENGTHS_S
     long_enough = [length_s for length_s in usual_s if length_s >= min_s] or [math.ceil(min_s)]
-    return sorted({interval_s * math.ceil(length_s / interval_s) for length_s in long_enough})
+    return sorted(set(map(experiment.whole_intervals_s, long_enough)))
 
 
 @asynccontextmanager
-async def running_module(module: str, *args: str, **options: Any) -> AsyncIterator[Process]:
-    """Start `python -m module`, and terminate it if it still runs when the block ends."""
-    process = await asyncio.create_subprocess_exec(sys.executable, "-m", module, *args, **options)
+async def running_module(module: str, *args: str, is_timed: bool = False, **options: Any) -> AsyncIterator[Process]:
+    """Start `python -m module`, and terminate it if it still runs when the block ends. Others leave the CPU to a timed one."""
+    prefix = () if is_timed else ("nice", "-n", "19")
+    process = await asyncio.create_subprocess_exec(*prefix, sys.executable, "-m", module, *args, **options)
     try:
         yield process
     finally:

@@ -1,8 +1,8 @@
 """The findings of a check: whether the node is better, what its policy adds, and whether the simulator predicted the runs."""
 
 from collections import Counter
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, fields
 from itertools import product
 from statistics import mean
 from typing import Any
@@ -11,11 +11,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
-from live_bridge.tools.check.fine_tuning import NAME, choice_note, quote_note
+from live_bridge.tools.check import fine_tuning
 from live_bridge.tools.check.planning import reserve_alone_note, tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
-from live_bridge.tools.check.steps import MAX_DRIFT, disturbances
+from live_bridge.tools.check.steps import MAX_DRIFT, disturbances, isolations
 from live_bridge.tools.compare.behaviour import EntryDifference
 from live_bridge.tools.compare.metric_diff import BOUNDS, ELASTIC_BOUNDS
 from wwwserve.market.quote_function import Kind
@@ -49,6 +49,16 @@ class Summary:
     fine_tuning: dict[str, Any] | None = None
     behaviour: dict[str, list[EntryDifference]] = field(default_factory=dict)  # by role
     tuned_rule: dict[str, Any] | None = None  # as in a Plan
+
+    @classmethod
+    def from_json(cls, content: Mapping[str, Any]) -> Summary:
+        """Read a check.json that has a verdict."""
+        values = {one.name: content[one.name] for one in fields(cls) if one.name in content}
+        values["design"] = Design(**content["design"]) if content.get("design") else None
+        values["candidates"] = [Design(**design) for design in content.get("candidates", ())]
+        flagged = content.get("behaviour", {})
+        values["behaviour"] = {role: [EntryDifference(**entry) for entry in entries] for role, entries in flagged.items()}
+        return cls(**values)
 
     @property
     def has_live_control(self) -> bool:
@@ -90,7 +100,11 @@ class Summary:
         ]
         if failed := sum(bool(run["audit_error"]) for run in self.runs):
             flaws.append(f"In {failed} of {len(self.runs)} runs, the ledger's audit failed.")
-        return flaws
+        return flaws + self._interference[:1]
+
+    @property
+    def _interference(self) -> list[str]:
+        return [str(one) for one in isolations(self.calibration, *self.runs) if not one.holds]
 
     @property
     def verdict(self) -> str:
@@ -147,15 +161,8 @@ class Summary:
             yield reserve_alone_note(self.reserve_alone, self.design, self.name("baseline"))
         if self.tuned_rule:
             yield tuned_rule_note(self.tuned_rule)
-        if training := self.fine_tuning:
-            yield (
-                f"Training began with {training['start']}, and took {training['steps']:,} agent-steps on other waves. "
-                f"In --out, {training['folder']} holds the policy as {NAME}, beside twin.yaml and market.yaml."
-            )
-            if "scores" in training:
-                yield choice_note(training["scores"])
-            if note := quote_note(training):
-                yield note
+        if self.fine_tuning:
+            yield from fine_tuning.notes(self.fine_tuning)
         quotes = sum((Counter(run.get("quotes", {})) for run in self.runs if run["role"] == "policy"), Counter[str]())
         if learned := sum(quotes[kind] for kind in Kind if kind.has_weights):
             yield (
@@ -207,9 +214,9 @@ class Summary:
 
     @property
     def break_even_per_hour(self) -> float | None:
-        """The mean price of an engine at which the same decisions gain nothing; None if both policies cost the same."""
+        """The mean price of an engine at which the same decisions gain nothing; None without a saving or an extra cost."""
         saving = -self.runs[0]["reward"]["gpu_cost"] * self.gain("real", "dollars").mean()
-        if not saving or abs(self.gain("real", "gpu_cost").mean()) < 1.0:
+        if not saving or self._interference or abs(self.gain("real", "gpu_cost").mean()) < 1.0:
             return None
         return float(mean(self.costs_per_hour) * (1.0 - self.gain("real", "unshaped_welfare").mean() / saving))
 
@@ -265,6 +272,8 @@ class Summary:
     def _price(self) -> str:
         price = self.break_even_per_hour
         text = f"An engine costs ${mean(self.costs_per_hour):,.2f} an hour."
+        if self._interference:
+            return text
         if price is None:
             return f"{text} Both policies spent the same within 1%, so there is no break-even price."
         text += " With the same decisions,"

@@ -15,6 +15,7 @@ from live_bridge.tools import doctor
 from live_bridge.tools.calibration import cli as command
 from live_bridge.tools.check import engines, sizing
 from live_bridge.tools.check.experiment import Experiment
+from live_bridge.tools.check.first_report import FirstReport
 from live_bridge.tools.check.steps import Steps
 from live_bridge.tools.check.summary import Summary
 from live_bridge.tools.cluster import cluster_config, real_engines
@@ -33,7 +34,7 @@ def command_line(words: list[str]) -> argparse.Namespace:
 async def known_gains(experiment, profiles, episode_s, folder, policies=None, **_):
     """Stands in for `sizing.simulate`: three episodes of 600 s decide, and so do ten of 300 s. Random play is the best control."""
     if policies:
-        return {"played": [{"welfare": [float(name == "random")] * 64} for name in policies]}
+        return {"played": [{"welfare": [float(name == "random")] * 64, "handed_over": [0.0]} for name in policies]}
     return samples(mean=1.5 if episode_s <= 300 else 100.0)
 
 
@@ -44,20 +45,38 @@ def experiment(folder, **changes):
     return Experiment(**values | changes)
 
 
-async def steps_taken(plan, drifts=()):
+async def steps_taken(plan, drifts=(), stage="verdict_episodes", **calibrated):
     taken, drifts = [], iter(drifts)
 
     class Recorded(Steps):
         async def _calibrate(self, folder):
             taken.append("calibration")
-            return {"drift": 0.0, "start_s": [60.0]}
+            for number in range(len(self.servers)):
+                await gpu_host.write_profile(self, None, None, 60.0, folder / f"engine-{number}.yaml")
+            return {"drift": 0.0, "start_s": [60.0]} | calibrated
 
-        async def _play(self, calibration, policy, number, episode_s, folder):
+        async def _play(self, policy, number, episode_s, folder):
             taken.append(policy)
-            return {"drift": next(drifts, 0.0)}
+            return {"drift": next(drifts, 0.0), "seed": number}
 
     with patch.object(sizing, "simulate", known_gains):
-        return taken, await Recorded(plan, None).run()
+        steps = Recorded(plan, None)
+        return taken, await steps.prepare(None) | await getattr(steps, stage)()
+
+
+def first_report_of(**changes):
+    """One engine serves, is released, starts and serves again, for a quarter of the episode each."""
+    summary = summary_of([10])
+    values = summary.runs[0]["real"] | {"gpu_cost": 0.65, "slo_attainment": 0.995, "latency_s_mean": 10.0}
+    run = summary.runs[0] | {"real": values, "simulated": values, "min_gain": 90.0, "other_actions": 0.0, "folder": "first"}
+    run["intervals"] = {"gpu_cost": [0.6, 0.7], "slo_attainment": [0.99, 1.0], "latency_s_mean": [9.0, 11.0]}
+    run["states"] = [[0, 0, "serving"], [50, 0, "released"], [100, 0, "starting"], [150, 0, "serving"]]
+    run["changes"] = [[50, 0, "release", "policy, allowed by the fallback"], [100, 0, "start", "policy"]]
+    run |= {"releases_by": {"policy": 1}, "minutes": {"episode": 4.0}} | changes
+    rule = {"name": "tuned_pricing_rule", "gains": [1, 3]}
+    forecast = {"baseline": "always_on", "gains": [80, 100], "gain_share": 1.0, "tuned_rule": rule}
+    calibration = summary.calibration | {"folder": "calibration"}
+    return FirstReport("<b>", ["<b>"], [2.0], [], True, calibration, None, 200.0, forecast, run)
 
 
 def summary_of(gains, **changes):
@@ -77,7 +96,8 @@ def samples(mean):
     """Gains with a standard deviation of 1."""
     baseline = dict.fromkeys(("welfare", "slo_attainment", "dollars"), (0.0,) * len(NORMAL))
     played = [baseline | {"welfare": (mean + NORMAL).tolist()}, baseline]
-    return {"slo_met": 0.0, "target": 0.99, "market": {"payment": "asks"}, "played": played}
+    game = {"market": {"payment": "asks"}, "env": {"limits": {"as_trained": False}}}
+    return {"slo_met": 0.0, "target": 0.99, "played": played} | game
 
 
 async def lines_of(settings: dict[str, object], capsys: pytest.CaptureFixture[str]) -> dict[str, str]:

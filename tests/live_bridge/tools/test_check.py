@@ -16,7 +16,7 @@ from live_bridge.config import engine_profile, load_profile
 from live_bridge.engine.periodic import every
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.tools.calibration import sweep
-from live_bridge.tools.check import demand, engines, report, sizing
+from live_bridge.tools.check import demand, engines, report, sharing, sizing
 from live_bridge.tools.check.steps import Steps
 from live_bridge.tools.cluster.hardware import Gpu, Hardware, Placement, memory_share
 from live_bridge.tools.compare.metric_diff import numbers
@@ -26,7 +26,7 @@ from tests.live_bridge.tools import gpu_host
 from tests.live_bridge.tools.helpers import experiment, fake_server, known_gains, steps_taken, summary_of
 from tests.live_bridge.tools.processes import gone
 
-QUICK = ["--episodes=2", "--episode-s=1", "--retries=0", "env.decision_interval_s=1", "market.gossip_s=0.5"]
+QUICK = ["--policy=ppo_node", "--episodes=2", "--episode-s=1", "--retries=0", "env.decision_interval_s=1", "market.gossip_s=0.5"]
 
 
 @pytest.fixture
@@ -47,6 +47,8 @@ def quick(monkeypatch):
         (["--cost-per-hour=1,2,3"], "--cost-per-hour must be one number > 0, or 2"),
         (["--max-hours=0"], "--max-hours must be >= 0.01, got 0"),
         (["--engine=paced"], "give --profiles"),
+        (["--engines-per-gpu=4"], "is for --profiles"),
+        (["--policy=ppo_waves", "--training-seed=1"], "add --fine-tune"),
         (["--baseline=nobody"], "nobody"),
         (["--model=./missing"], "does not exist"),
         (["--vllm-args=--max-model-len 512"], "--max-model-len must be >= 616, got 512"),
@@ -93,7 +95,7 @@ def test_engines_that_are_always_on_can_serve_the_demand(tmp_path, profile):
 def test_an_engine_is_described_by_its_share_of_the_gpus(tmp_path):
     host = Hardware(sys.executable, "0", "cuda", (Gpu("0", gpu_host.CARD), Gpu("1", gpu_host.CARD)))
     first, _ = engines.to_launch(host, ["m"], None, ["-tp", "2"], tmp_path)
-    assert first.description == "h100:m:tp=2:gpu_memory_utilization=0.45"
+    assert (first.description, first.sharers) == ("h100:m:tp=2", 2)
 
 
 @pytest.mark.parametrize(
@@ -103,8 +105,8 @@ def test_an_engine_is_described_by_its_share_of_the_gpus(tmp_path):
         ("--max_num_batched_tokens=4K", "max_num_batched_tokens", 0.5),
         ("--no-async-scheduling", "async_scheduling", 0),
         ("--kv-cache-dtype fp8", "kv_blocks", 2),
-        ("--kv-cache-memory-bytes 28G", "kv_blocks", 0.5),
-        ("--gpu-memory-utilization 0.57", "kv_blocks", 0.5),
+        ("--kv-cache-memory-bytes 30G", "kv_blocks", 0.5),
+        ("--gpu-memory-utilization 0.6", "kv_blocks", 0.5),
         ("-q fp8", "weight_read_s", 0.63),
         ("-tp 2", "cost_per_hour", 2),
         ("-dp 3", "cost_per_hour", 3),
@@ -270,8 +272,11 @@ async def test_a_short_episode_runs_the_learned_reserve_and_counts_its_decisions
     monkeypatch.setattr("live_bridge.tools.traffic.replay.LocalCluster", ForkedCluster)
     monkeypatch.setattr(Steps, "_decode_steps_s", AsyncMock(return_value=[1.0]))
     monkeypatch.setattr(Steps, "_profiles", lambda *_: ["a100_qwen3_32b"] * 2)
-    plan = experiment(tmp_path, policies=("ppo_provider_v2", "always_on"), load=0.2)
-    run = await Steps(plan, None)._play({"step_s": [1.0], "ordinary_clients": True}, "ppo_provider_v2", 0, 300.0, tmp_path)
+    monkeypatch.setattr(Steps, "_isolation", AsyncMock(return_value=None))
+    steps = Steps(experiment(tmp_path, policies=("ppo_provider_v2", "always_on"), load=0.2), None)
+    steps._calibration = {"step_s": [1.0]}
+    run = await steps._play("ppo_provider_v2", 0, 300.0, tmp_path)
+    assert len(run["changes"]) == sum(run["starts_by"].values()) + sum(run["releases_by"].values())
     assert run["learned_share"] > 0.4 and run["releases_by"] and sum(run["starts_by"].values()) == run["real"]["starts"]
 
 
@@ -291,24 +296,25 @@ def test_the_whole_command_runs_and_resumes(tmp_path, monkeypatch, gpus):
     monkeypatch.setenv("WANDB_MODE", "offline")
     python, out = gpu_host.install(tmp_path, monkeypatch, gpus), tmp_path / "out"
     args = ["check", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}", *QUICK]
-    assert cli.main([*args, "--no-wandb"]) == 0
+    assert cli.main(args) == 0 and not (out / "wandb").exists()
     launches, content = gpu_host.launches(tmp_path), json.loads((out / "check.json").read_text())
     assert {one["gpu"] for one in launches} == set(map(str, range(gpus))) and gone([one["pid"] for one in launches])
     assert {one["share"] for one in launches} == {"0.450" if gpus == 1 else None}
     assert sum(content["costs_per_hour"]) == pytest.approx(4.18 * gpus)
     assert len(content["runs"]) == 4 and all(run["requests"] and not run["audit_error"] for run in content["runs"])
 
+    assert content["first_report"]["run"]["isolation"]["idle_s"] > 0 and (out / "ballast-0.log").exists() == (gpus == 1)
     assert gpu_host.CARD in (out / "report.html").read_text()
     if gpus == 2:
         monkeypatch.setattr("live_bridge.tools.check.steps.disturbances", lambda _: [])  # a busy host's steps would run again
-        assert cli.main(args) == 0
+        assert cli.main([*args, "--wandb"]) == 0
         assert len(gpu_host.launches(tmp_path)) == len(launches) and list(out.glob("wandb/offline-run-*"))
 
 
 @pytest.mark.e2e
 def test_a_failed_launch_ends_the_check_with_its_cause(tmp_path, monkeypatch, capsys):
     python = gpu_host.install(tmp_path, monkeypatch, 1)
-    assert cli.main(["check", "--model=m,broken", f"--python={python}", f"--out={tmp_path}"]) == 2
+    assert cli.main(["check", "--policy=ppo_node", "--model=m,broken", f"--python={python}", f"--out={tmp_path}"]) == 2
     assert "first error: ValueError: no memory" in capsys.readouterr().err
     assert gone([one["pid"] for one in gpu_host.launches(tmp_path)])
 
@@ -319,10 +325,10 @@ async def test_ctrl_c_wakes_a_server_that_the_policy_has_released(tmp_path, monk
     program = f"from {__name__} import *; Steps._fit = gpu_host.write_profile; sizing.simulate = known_gains"
     program += "; sys.exit(cli.main(sys.argv[1:]))"
     async with fake_server(tmp_path) as (_, server):
-        args = [f"--urls={server.engine.url}", "--policy=constant:4-2-0", "--cost-per-hour=1", f"--out={tmp_path}", *QUICK]
+        args = [f"--urls={server.engine.url}", "--cost-per-hour=1", f"--out={tmp_path}", *QUICK, "--policy=constant:4-2-0"]
         args += ["--episode-s=200", "market=elastic", "env.arrivals_until_s=10", "env.max_idle_s=190", "env.decision_interval_s=2"]
         check = await asyncio.create_subprocess_exec(sys.executable, "-c", program, "check", *args, cwd=gpu_host.ROOT)
-        while not (any(tmp_path.glob("episode-*")) and await server.monitor.is_sleeping()):
+        while not (any(tmp_path.glob("first-episode-*")) and await server.monitor.is_sleeping()):
             assert check.returncode is None
             await asyncio.sleep(0.2)
         check.send_signal(signal.SIGINT)
@@ -370,7 +376,7 @@ def test_the_owners_config_file_overrides_the_defaults_of_a_check(tmp_path, capl
     file.write_text("{max_num_seqs: 16, max-model-len: 8192, gpu-memory-utilization: 0.3, scheduling-policy: fcfs, port: 1}")
     host = Hardware(sys.executable, "0", "cuda", (Gpu("0", gpu_host.CARD, 80, 50),))
     engine, _ = engines.to_launch(host, ["m"], 2, ["--config", str(file)], tmp_path)
-    assert engine.args == ["--served-model-name", "m", "--stream-interval", "4", "--config", str(file)]
+    assert engine.args == ["--served-model-name", "m", "--stream-interval", "4", *sharing.BALLAST_ARGS, "--config", str(file)]
     assert engine.context == 8192 and not engine.settings["priority_scheduling"]
     assert "overrides 1 in --config" in caplog.text
 

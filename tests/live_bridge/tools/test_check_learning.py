@@ -69,7 +69,7 @@ async def test_the_baseline_gets_only_the_episodes_that_it_needs(tmp_path):
 async def test_policy_and_control_alternate_after_the_last_episode_of_the_baseline(tmp_path, monkeypatch):
     design = replace(await design_for(tmp_path, 9, 9), episodes=4, baseline_episodes=2)
     monkeypatch.setattr(fine_tuning, "train", AsyncMock(return_value={"start": "ppo_provider", "wall_s": 1.0, "scores": [1.0]}))
-    monkeypatch.setattr(planning, "make_plan", AsyncMock(return_value=planning.Plan(design, [], {"name": "random"}, None)))
+    monkeypatch.setattr(planning.Planner, "plan", AsyncMock(return_value=planning.Plan(design, [], {"name": "random"}, None)))
     _, results = await steps_taken(experiment(tmp_path, fine_tuning=FineTuning()))
     assert [run["role"] for run in results["runs"] if run["episode"] > 2] == ["control", "policy", "policy", "control"]
 
@@ -83,17 +83,18 @@ def test_the_verdict_uses_only_the_episodes_that_the_baseline_ran():
 
 async def test_the_steadiest_good_candidate_is_chosen_on_episodes_of_its_own(tmp_path, monkeypatch):
     async def train(args, log, _group):
-        card = {"config": {"agents": {"warm_start": "ppo_provider", "steps": 1}}, "args": args}
+        card = {"config": {"agents": {"warm_start": "ppo_provider", "steps": 1, "heads": None}}, "args": args}
         (log.parent / "finetuned").mkdir()
         (log.parent / "finetuned/card.yaml").write_text(yaml.safe_dump(card))
 
     always_on, erratic, steady, poor = [0, 1000], [30, 1000], [12, 1011], [2, 1002]
-    simulate = AsyncMock(return_value={"played": [{"welfare": welfare} for welfare in (always_on, erratic, steady, poor)]})
+    played = [{"welfare": welfare, "dollars": [1], "slo_attainment": [1]} for welfare in (erratic, steady, poor, always_on)]
+    simulate = AsyncMock(return_value={"played": played})
     monkeypatch.setattr(sizing, "simulate", simulate)
-    monkeypatch.setattr(fine_tuning, "write_twin", AsyncMock(return_value=[]))
+    monkeypatch.setattr(fine_tuning, "write_twins", AsyncMock(return_value={}))
     monkeypatch.setattr(fine_tuning, "_run_trainer", train)
     monkeypatch.setattr(fine_tuning, "read_card", lambda folder: yaml.safe_load((folder / "card.yaml").read_text()))
-    await fine_tuning.train(experiment(tmp_path, fine_tuning=FineTuning(seed=1), workload_s=600), [], tmp_path)
+    await fine_tuning.train(experiment(tmp_path, fine_tuning=FineTuning(seed=1), workload_s=600), [gpu_host.PROFILE], {}, tmp_path)
     assert "seed=4" in fine_tuning.read_card(tmp_path / "finetuned")["args"]
     assert simulate.call_args.kwargs["episode"] < sizing.SAMPLE_EPISODE < 0
 
@@ -105,11 +106,11 @@ async def test_a_declined_check_names_the_comparison_that_fails(tmp_path, gain, 
 
 
 async def test_training_resumes_and_the_best_control_runs_in_rotation(tmp_path, monkeypatch):
-    async def train(_experiment, _profiles, folder):
+    async def train(_experiment, _profiles, about, folder):
         if not (folder / "checkpoint").exists():
             (folder / "checkpoint").touch()
             raise asyncio.CancelledError
-        return {"start": "ppo_provider", "wall_s": 1800.0, "scores": [1.0]}
+        return about | {"start": "ppo_provider", "wall_s": 1800.0, "scores": [1.0]}
 
     monkeypatch.setattr(fine_tuning, "train", train)
     plan = experiment(tmp_path, fine_tuning=FineTuning())
@@ -118,14 +119,15 @@ async def test_training_resumes_and_the_best_control_runs_in_rotation(tmp_path, 
     taken, results = await steps_taken(plan)
     trained = str(tmp_path / results["fine_tuning"]["folder"] / "finetuned")
     assert taken == [trained, "always_on", "random", "always_on", "random", trained]
-    assert results["design"].hours == pytest.approx(plan.hours(2, 200.0, 60.0) + 0.5)
+    assert results["design"].hours == pytest.approx(plan.hours(2, 200.0, 60.0))
     assert not (await steps_taken(plan))[0]
 
 
+@pytest.mark.long
 def test_a_missing_torch_is_reported_before_a_launch(tmp_path, monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "torch", None)
-    assert cli.main(["check", "--fine-tune", "--model=m", f"--out={tmp_path}"]) == 2
-    assert "needs the package torch; pip install" in capsys.readouterr().err and not any(tmp_path.iterdir())
+    assert cli.main(["check", "--profiles=l4_qwen3_8b", "--dry-run", f"--out={tmp_path}"]) == 2
+    assert "needs the package torch. Copy the folder of a --dry-run" in capsys.readouterr().err and not any(tmp_path.iterdir())
 
 
 @pytest.mark.e2e
@@ -136,9 +138,12 @@ def test_a_wrong_setting_of_the_learner_is_reported_before_a_launch(tmp_path, mo
 
 
 @pytest.mark.slow
-def test_the_manuals_example_plans_at_most_four_hours(capsys):
-    assert cli.main(["check", "--fine-tune", "--dry-run", "--profiles=h100_qwen3_8b", "--nodes=2"]) == 0
-    assert float(re.search(r"Plan: .* about (\S+) hours", capsys.readouterr().out)[1]) <= 4.0
+def test_a_dry_run_keeps_a_policy_that_saves_a_quarter_within_twenty_minutes(tmp_path, capsys):
+    assert cli.main(["check", "--dry-run", "--profiles=a100_qwen3_32b", f"--out={tmp_path}"]) == 0
+    output = capsys.readouterr().out
+    gain_share, cost = re.search(r"x 1 +47 .* (\d+)% +(\d+)% ", output).groups()
+    assert int(gain_share) >= 90 and int(cost) <= 75 and int(re.search(r"takes about (\d+) minutes", output)[1]) <= 20
+    assert list(tmp_path.glob("fine-tuning-*/finetuned/policy.onnx"))
 
 
 @pytest.mark.slow
@@ -148,7 +153,7 @@ def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     monkeypatch.setattr("live_bridge.tools.traffic.replay.LocalCluster", ForkedCluster)
     monkeypatch.setenv("WANDB_MODE", "offline")
     python, out = gpu_host.install(tmp_path, monkeypatch, 2), tmp_path / "out"
-    args = ["check", "--fine-tune", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}"]
+    args = ["check", "--wandb", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}"]
     settings = ["env.decision_interval_s=1", "market.gossip_s=0.5", "agents.steps=4096", "agents.decision_interval_s=1"]
     assert cli.main([*args, "--episodes=2", "--episode-s=3", "--retries=0", *settings]) == 0
     content = json.loads((out / "check.json").read_text())
@@ -158,7 +163,7 @@ def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     assert {yaml.safe_load(file.read_text())["capacity"]["reserve"] for file in out.glob("*/nodes/*/config.yaml")} == {"fallback"}
     assert "curves" not in yaml.safe_load((out / training["folder"] / "twin.yaml").read_text())["wave"]
     logs = [file.read_bytes() for file in out.glob("**/offline-run-*/*.wandb")]
-    assert len(logs) == fine_tuning.CANDIDATES + 1 and all(training["wandb_group"].encode() in log for log in logs)
+    assert len(logs) == len(fine_tuning.CANDIDATES) + 1 and all(training["wandb_group"].encode() in log for log in logs)
     assert sum(training["wandb_run"].encode() in log for log in logs) == 2
 
 

@@ -8,7 +8,7 @@ import pytest
 from scipy import stats
 
 from live_bridge import cli
-from live_bridge.tools.check import demand, engines, sizing
+from live_bridge.tools.check import demand, engines, sizing, variants
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import power, verdicts
 from live_bridge.tools.compare.metric_diff import numbers
@@ -100,10 +100,9 @@ async def test_sizing_measures_the_welfare_that_a_run_reports(tmp_path, monkeypa
 def test_a_dry_run_needs_only_a_description_of_the_engines(tmp_path, monkeypatch, capsys, baseline, text):
     monkeypatch.setattr(sizing, "SAMPLES", 8)
     monkeypatch.setattr(sizing, "LENGTHS_S", [1200])
-    assert (
-        cli.main(["check", "--dry-run", "--profiles=a100_qwen3_32b", "--nodes=4", f"--baseline={baseline}", f"--out={tmp_path}"])
-        == 0
-    )
+    monkeypatch.setattr(variants, "around", lambda start_s: [variants.Variant(1.4, start_s)])
+    args = ["--profiles=a100_qwen3_32b", f"--policy={OPEN_POLICY}", f"--baseline={baseline}", "--max-hours=6", f"--out={tmp_path}"]
+    assert cli.main(["check", "--dry-run", *args]) == 0
     assert text in capsys.readouterr().out and not any(tmp_path.iterdir())
 
 

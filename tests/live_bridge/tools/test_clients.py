@@ -3,7 +3,6 @@
 import math
 from contextlib import asynccontextmanager
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import orjson
 import pytest
@@ -17,17 +16,14 @@ from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.fields import NO_LIMIT, restricted_fields
 from live_bridge.execution.request import FORECAST_HEADER, parse_request
 from live_bridge.node.deployment.setup import node_settings
-from live_bridge.tools.check import sizing
-from live_bridge.tools.check.steps import ORDINARY_CLIENTS, Steps
 from live_bridge.tools.cluster import cluster_config, real_engines
 from live_bridge.tools.cluster.local_cluster import node
-from live_bridge.tools.compare import compare_simulator
 from live_bridge.tools.traffic.clients import CHAT, ChatSize, OrdinaryClients, length_fields
 from live_bridge.tools.traffic.load_generator import LoadGenerator, Target, repeated
 from live_bridge.tools.traffic.scenario import ClientSpec, RequestDetails, RequestSpec
 from tests.live_bridge.episodes import episode
 from tests.live_bridge.serving import serving
-from tests.live_bridge.tools.helpers import config_of, experiment, known_gains
+from tests.live_bridge.tools.helpers import config_of
 
 
 def request(output=30, limit=0, prompt=50, application=1, **details):
@@ -125,21 +121,6 @@ def test_simulated_providers_forecast_as_nodes_do_unless_the_user_chooses(tmp_pa
     file.write_text(yaml.safe_dump({"defaults": ["wwwserve"], key: value}))
     for arg in f"env.{key}={value}", f"--scenario={file}":
         assert ("env.size_estimator=true" in config_of([], arg).scenario) == is_selected
-
-
-@pytest.mark.parametrize("is_new", [False, True])
-async def test_a_stored_check_gets_more_episodes_with_the_clients_that_it_began_with(tmp_path, monkeypatch, is_new):
-    calibration = {"drift": 0.0, "start_s": [60.0]} | ({ORDINARY_CLIENTS: True} if is_new else {})
-    play = AsyncMock(side_effect=InterruptedError)
-    monkeypatch.setattr(Steps, "_calibrate", AsyncMock(return_value=calibration))
-    monkeypatch.setattr(Steps, "_decode_steps_s", AsyncMock())
-    monkeypatch.setattr(Steps, "_profiles", lambda *_: ["a100_qwen3_32b"] * 2)
-    monkeypatch.setattr(sizing, "simulate", known_gains)
-    monkeypatch.setattr(compare_simulator, "simulate_observed", lambda *_: (episode({"p": []}, [request()]), {"p": None}))
-    monkeypatch.setattr(compare_simulator, "play", play)
-    with pytest.raises(InterruptedError):
-        await Steps(experiment(tmp_path), None).run()
-    assert bool(play.call_args.args[1].demand[0].client.application) == is_new
 
 
 @pytest.mark.parametrize(
