@@ -122,7 +122,7 @@ def test_what_is_imported_is_asked_for_and_nothing_else() -> None:
     used -= {"vllm"}  # live_bridge/engine/paced runs in its environment
     assert used - ranges(WHOLE, "live", "otel", "sweep", "torchrl", "ray").keys() <= {"llvmlite"}, "llvmlite is numba's own"
     assert ranges(WHOLE, "live", "otel", "sweep", "tensorboard").keys() - used == BY_NAME
-    by_a_node = imported("live_bridge", "wwwserve/conf", "wwwserve/hardware", "agents/policies")
+    by_a_node = imported("live_bridge", "wwwserve/conf", "wwwserve/hardware", "wwwserve/market", "agents/policies")
     assert ranges(NODE, *NODE["optional-dependencies"]).keys() - by_a_node <= BY_NAME
 
 

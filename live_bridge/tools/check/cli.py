@@ -25,7 +25,7 @@ from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import load_policy
 from live_bridge.tables import print_table
 from live_bridge.tools.calibration.probe import ProbeError
-from live_bridge.tools.check import demand, engines, fine_tuning, planning, report, sizing, variants
+from live_bridge.tools.check import demand, engines, fine_tuning, planning, sizing, variants
 from live_bridge.tools.check.experiment import MIN_FIRST_EPISODE_S, Experiment, FineTuning, read_cluster
 from live_bridge.tools.check.first_report import NO_VERDICT, FirstReport
 from live_bridge.tools.check.steps import Steps, read_observations
@@ -92,6 +92,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Return 0 once the report is written, whatever it shows, and 1 if the check declines."""
+    from live_bridge.tools.check import report  # loads matplotlib
+
     begun_s = time.monotonic()
     if not args.dry_run and _show_earlier_check(args):
         return 0
@@ -120,6 +122,8 @@ def run(args: argparse.Namespace) -> int:
 
 def _show_earlier_check(args: argparse.Namespace) -> bool:
     """Print the findings if an earlier release has finished this very command in --out, and return whether it has."""
+    from live_bridge.tools.check import report
+
     summary, page = report.of_earlier_release(args.out) or (None, None)
     if summary is None:
         return False
@@ -341,6 +345,8 @@ def _locked(folder: Path) -> Iterator[None]:
 async def _measure(
     experiment: Experiment, described: Sequence[EngineProfile] | None, args: argparse.Namespace, begun_s: float
 ) -> tuple[FirstReport, Summary | None]:
+    from live_bridge.tools.check import report
+
     task = asyncio.current_task()
     assert task is not None
     on_signals(task.cancel, task.cancel)
@@ -348,7 +354,8 @@ async def _measure(
 
     def notes(runs: Sequence[Result]) -> list[str]:
         late = [*filter(None, (lag_warning(folder.glob("engine-*.log")), *sorted({run["clients_note"] for run in runs})))]
-        print(*late, sep="\n")
+        for note in late:
+            print(note)
         return [*_notes(experiment, args), *late]
 
     async with HttpClient() as client:
