@@ -201,7 +201,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "week": owners.week_table,
     "check": live.check_tables,
     "sizing": live.sizing_table,
-    "plans": live.plans_table,
+    "dry_runs": live.dry_runs_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
 }

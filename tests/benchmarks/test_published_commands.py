@@ -24,7 +24,7 @@ NOT_RUN = {
     r"scale$|scale --nodes|scale.nat": "needs root for its hosts: test_scale.py and test_nat.py run it with --quick",
     r"games|markets.economics --deviation": "its smallest size still has several whole trainings",
     r"soak": "its memory can level off only in an hour",
-    r"live.plans|live.publish": "trains for each plan, or needs the folder of a check that took hours",
+    r"live.dry_runs|live.publish": "trains for each host, or needs the folder of a check on real engines",
     r"chat_templates|sizes --log|plan quantised": "needs files that the repository lacks",
     r"gateway.(load_generator|proxy|stub_engine)|virtual_nodes": "a part that `gateway` or `clients` starts",
     r"served.(as_trained|seat)$": "a name; its page has the whole command",
