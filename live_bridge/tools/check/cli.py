@@ -28,7 +28,7 @@ from live_bridge.tools.calibration.probe import ProbeError
 from live_bridge.tools.check import demand, engines, fine_tuning, planning, sizing, variants
 from live_bridge.tools.check.experiment import MIN_FIRST_EPISODE_S, Experiment, FineTuning, read_cluster
 from live_bridge.tools.check.first_report import NO_VERDICT, FirstReport
-from live_bridge.tools.check.steps import Steps, read_observations
+from live_bridge.tools.check.steps import Steps, isolations, read_observations
 from live_bridge.tools.check.store import Result
 from live_bridge.tools.check.summary import Summary
 from live_bridge.tools.cluster import cluster_config, hardware, real_engines
@@ -69,7 +69,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     source.add_argument("--profiles", metavar="A[,B]", help="serving profiles or GPU:MODEL, for --engine paced or --dry-run")
     add("--engine", default="vllm", choices=("vllm", "paced"), help="paced vLLM needs no GPU (default: %(default)s)")
     add("--nodes", type=int, metavar="N", help="engines to launch (default: one for each GPU or model, or up to 4 that share)")
-    add("--engines-per-gpu", type=int, default=1, metavar="N", help="of --profiles: each gets its part of speed, memory and price")
+    add(
+        "--engines-per-gpu",
+        type=int,
+        default=1,
+        metavar="N",
+        help="of --profiles: N engines on one GPU, or on each if --nodes is larger",
+    )
     add("--python", metavar="FILE", help=f"a Python that has vLLM (default: this one, or else {MADE_PYTHON})")
     add("--vllm-args", type=shlex.split, default=[], metavar="TEXT", help="such as --vllm-args='--max-num-seqs 128'")
     add("--cost-per-hour", metavar="X[,X]", help="dollars, for all engines or for each (default: the GPU's in conf/serving)")
@@ -157,7 +163,7 @@ def _set_up(args: argparse.Namespace) -> Experiment:
     options = {key: getattr(args, key) for key in ("episodes", "episode_s", "calibration_s", "load", "retries")}
     options |= {"max_hours": args.max_hours or Experiment.max_hours, "wants_verdict": bool(args.max_hours or args.episodes)}
     if tuning:  # all lengths of an episode get the same requests, so that one training serves them all
-        options |= {"fine_tuning": tuning, "workload_s": args.episode_s or MIN_FIRST_EPISODE_S}
+        options |= {"fine_tuning": tuning, "workload_s": min(args.episode_s or math.inf, MIN_FIRST_EPISODE_S)}
     if args.engine == "paced":  # nodes take these engines for ordinary vLLM
         settings = [setting for setting in settings if not setting.startswith("node.engine.paced_")]
     experiment = Experiment(policies, chosen, _costs(args.cost_per_hour, chosen), folder, settings=settings, **options)
@@ -366,10 +372,15 @@ async def _measure(
             common |= {"command": _command(args), "is_paced": args.engine == "paced"}
             common |= {"engines": [engine.label for engine in experiment.engines], "costs_per_hour": experiment.costs_per_hour}
             results = await steps.first_episode()
-            first = FirstReport(notes=notes([results["run"]]), **common, **results)
+            first = FirstReport(
+                notes=notes([results["run"]]), shares_device=bool(experiment.engines[0].ballast), **common, **results
+            )
             print(*report.first_text(first), NO_VERDICT if experiment.wants_verdict else report.HOW_TO_GO_ON, sep="\n")
             report.write(folder, first)
             if not experiment.wants_verdict:
+                return first, None
+            if not (experiment.episodes or all(one.holds for one in isolations(first.run))):
+                print("Declined: these engines change each other's speed, so no number of episodes would show a saving.")
                 return first, None
             try:
                 results = await steps.verdict_episodes()

@@ -116,9 +116,10 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
     for number, (port, placement) in enumerate(zip(reserve_ports(count), sharing.placements(host, count, args), strict=True)):
         model = models[number % len(models)]
         select_devices(placement.gpus, args)
-        host.check_launch(model, args, placement)
+        shared = sharing.shared_args(model, args, placement)
+        host.check_launch(model, [*shared, *args], placement)
         url = f"http://127.0.0.1:{port}"
-        all_args = _serving_args(args, [*placement.args_beside(args), *sharing.shared_args(model, args, placement)])
+        all_args = _serving_args(args, [*placement.args_beside(args), *shared])
         label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
         files = sorted((file.name, file.stat().st_mtime_ns) for file in Path(model).glob("*") if file.is_file())
         engines.append(
@@ -151,8 +152,9 @@ def described(names: Sequence[str], count: int | None, args: Sequence[str], fold
     config_args(args)
     all_args = _serving_args(args)
     context = int(option(all_args, "--max-model-len") or CONTEXT)
+    count = count or next(one for one in (len(names), sharers, sharing.USUAL_COUNT) if one > 1)
     engines = []
-    for number, port in enumerate(reserve_ports(count or (len(names) if len(names) > 1 else sharing.USUAL_COUNT))):
+    for number, port in enumerate(reserve_ports(count)):
         name = names[number % len(names)]
         settings = _switched(f"http://127.0.0.1:{port}", folder, number, all_args)
         label = name if sharers == 1 else f"1/{sharers} of {name}"

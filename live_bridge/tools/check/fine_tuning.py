@@ -23,7 +23,7 @@ import yaml
 from live_bridge.engine.log_files import last_lines
 from live_bridge.errors import UserError
 from live_bridge.tools.check import demand, sizing, store, variants
-from live_bridge.tools.check.experiment import Experiment
+from live_bridge.tools.check.experiment import MIN_FIRST_EPISODE_S, Experiment
 from live_bridge.tools.check.store import Result, say
 from live_bridge.tools.check.variants import FASTER, SLOW_START_S, SLOWER, Variant
 from wwwserve.agents.policies.registry import CARD_FILE, quote_on, read_card
@@ -89,7 +89,6 @@ async def fine_tune(experiment: Experiment, profiles: Sequence[EngineProfile]) -
         "count": len(profiles),
         "step_s": fmean(decode_s(profile, 32, 32 * 500) for profile in profiles),
         "cost_per_hour": fmean(experiment.costs_per_hour),
-        "episode_s": experiment.episode_s,
     }
     result = min(_finished(experiment), key=lambda one: _distance(one["host"], host), default=None)
     if result and _distance(result["host"], host) <= (False, SLOWER):
@@ -97,7 +96,8 @@ async def fine_tune(experiment: Experiment, profiles: Sequence[EngineProfile]) -
     elif result and (name := missing_package()):
         say(f"fine-tuning: reused, since {name} is missing, although it was for other engines: {result['host']['label']}")
     else:
-        work = partial(train, experiment, profiles, {"recipe": _recipe(experiment), "host": host})
+        usual = replace(experiment, episode_s=None, workload_s=MIN_FIRST_EPISODE_S)  # one training serves any --episode-s
+        work = partial(train, usual, profiles, {"recipe": _recipe(experiment), "host": host})
         result = await store.once(experiment.folder, "fine-tuning", [_recipe(experiment), host], work, resumes=True)
         say(f"fine-tuning {result['start']} took {result['wall_s'] / 60:.1f} minutes")
     policy = experiment.folder / result["folder"] / NAME
@@ -127,13 +127,18 @@ def _finished(experiment: Experiment) -> list[Result]:
 
 
 def _distance(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[bool, float]:
-    """Return whether two hosts differ in kind, and the larger factor between their steps and between their prices."""
+    """Return whether two hosts differ in their number of engines, and the larger factor between their steps or prices."""
     factor = max(math.exp(abs(math.log(one[key] / other[key]))) for key in ("step_s", "cost_per_hour"))
-    return any(one[key] != other[key] for key in ("count", "episode_s")), factor
+    return one["count"] != other["count"], factor
 
 
 def _as_args(settings: Mapping[str, object]) -> list[str]:
-    return [f"{key}={value}" for key, value in settings.items()]
+    return [f"{key}={_quoted(value) if isinstance(value, Path) else value}" for key, value in settings.items()]
+
+
+def _quoted(path: Path) -> str:
+    """Hydra would read a comma as a sweep."""
+    return json.dumps(str(path), ensure_ascii=False)
 
 
 async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None = None) -> int:
@@ -177,7 +182,7 @@ async def write_twins(experiment: Experiment, profiles: Sequence[EngineProfile],
     settings: dict[str, object] = {
         "preset": "finetune",
         "env": files[0],
-        "mixture": json.dumps([*map(str, files[1:])], ensure_ascii=False),
+        "mixture": f"[{','.join(map(_quoted, files[1:]))}]",
         "market": folder / "market.yaml",
         "name": NAME,
         "finetune.keep_limits": "true",  # it learns under the limits that it will run under
@@ -230,7 +235,7 @@ async def train(experiment: Experiment, profiles: Sequence[EngineProfile], about
 async def _train_candidate(args: Sequence[str], folder: Path, wandb_group: str | None) -> None:
     folder.mkdir(exist_ok=True)
     log = folder / "train.log"
-    if await _run_trainer([*args, f"hydra.run.dir={folder}", "resume=auto"], log, wandb_group):
+    if await _run_trainer([*args, f"hydra.run.dir={_quoted(folder)}", "resume=auto"], log, wandb_group):
         raise UserError(f"{log}: the fine-tuning has failed: {last_lines(log, 3)}")
 
 

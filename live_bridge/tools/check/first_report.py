@@ -37,12 +37,13 @@ class FirstReport:
     episode_s: float
     forecast: dict[str, Any]
     run: dict[str, Any]
+    shares_device: bool = False
 
     @property
     def flaws(self) -> list[str]:
         """What keeps the episode from showing a saving."""
         run = self.run
-        flaws = [str(one) for one in isolations(self.calibration, run) if not one.holds][:1]
+        flaws = [str(one) for one in isolations(run) if not one.holds]
         if abs(run["drift"]) > MAX_DRIFT:
             flaws.append(
                 f"An engine's decode step took {abs(run['drift']):.0%} {'more' if run['drift'] > 0 else 'less'} time than in its "
@@ -58,7 +59,7 @@ class FirstReport:
 
     @property
     def shows_gain(self) -> bool:
-        return not self.flaws and (self.run["min_gain"] or 0.0) > 0.0
+        return not self.flaws and self.is_run_by_policy and (self.run["min_gain"] or 0.0) > 0.0
 
     @property
     def headline(self) -> str:
@@ -74,9 +75,10 @@ class FirstReport:
         text += f", at {real['gpu_cost']:.0%} of the cost of always on."
         if min_gain <= 0.0:
             return f"No gain is shown. {text} The saved rent less the cost of the misses is {min_gain:+z,.0f} in welfare."
-        return (
-            f"{text} Even if always on missed nothing, the saved rent less the cost of the misses is {min_gain:+,.0f} in welfare."
-        )
+        text += f" Even if always on missed nothing, the saved rent less the cost of the misses is {min_gain:+,.0f} in welfare."
+        if self.shares_device:
+            text += " Each share of the device counts as a smaller one that is rented by itself."
+        return text if self.is_run_by_policy else f"No gain of the policy is shown, since others decided too often. {text}"
 
     def excess(self, metric: str) -> float:
         """Return how far the measured value lies outside the simulator's interval; 0 inside."""

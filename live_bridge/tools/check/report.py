@@ -278,7 +278,11 @@ def log_to_wandb(first: FirstReport, summary: Summary | None, folder: Path) -> s
 
 def write(folder: Path, first: FirstReport, summary: Summary | None = None) -> None:
     """Write the page and its data. Those of an earlier release, whose steps today's check cannot repeat, get another name."""
-    if (folder / DATA_FILE).exists() and "first_report" not in read_result(folder / DATA_FILE):
+    stored = read_result(folder / DATA_FILE) if (folder / DATA_FILE).exists() else {}
+    if not summary and stored.get("verdict") and stored.get("first_report", {}).get("run", {}).get("folder") == first.run["folder"]:
+        print(f"{folder / PAGE_FILE} has this episode, and a verdict", flush=True)
+        return
+    if stored and "first_report" not in stored:
         for name in filter(lambda name: (folder / name).exists(), (PAGE_FILE, DATA_FILE)):
             (folder / name).replace(folder / f"{EARLIER}{name}")
     conclusions = {

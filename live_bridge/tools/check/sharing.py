@@ -34,7 +34,9 @@ def default_count(host: Hardware, model: str, args: Sequence[str]) -> int:
     """Return one engine for each GPU. With one or two GPUs, return as many as fit, from 2 to USUAL_COUNT, in equal shares."""
     groups = len(host.gpus) // gpus_per_engine(args)
     for count in range(USUAL_COUNT, 2, -groups) if groups in (1, 2) else ():
-        if _cache_gib(model, args, host.place(0, count, gpus_per_engine(args))) >= MIN_CACHE_GIB:
+        placement = host.place(0, count, gpus_per_engine(args))
+        share = placement.sharers * memory_share([*placement.args, *args])
+        if _cache_gib(model, args, placement) >= MIN_CACHE_GIB and all(share * gpu.total_gib <= gpu.free_gib for gpu in host.gpus):
             return count
     return max(groups, 2)
 

@@ -119,7 +119,7 @@ async def simulate(
     """Play episodes under the experiment's limits: by default SAMPLES, with policy and baseline. Raises EpisodeError."""
     config = experiment.cluster(profiles, episode, episode_s, folder)
     names = dict.fromkeys(experiment.policies if policies is None else policies)
-    args = [str(count or SAMPLES), *config.scenario, f"policies=[{','.join(names)}]"]
+    args = [str(count or SAMPLES), *config.scenario, f"policies={json.dumps([*names], ensure_ascii=False)}"]
     for group, values in config.trained:
         file = folder / f"{group}_of_the_card.yaml"
         file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")

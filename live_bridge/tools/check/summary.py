@@ -104,7 +104,7 @@ class Summary:
 
     @property
     def _interference(self) -> list[str]:
-        return [str(one) for one in isolations(self.calibration, *self.runs) if not one.holds]
+        return [str(one) for one in isolations(*self.runs) if not one.holds]
 
     @property
     def verdict(self) -> str:

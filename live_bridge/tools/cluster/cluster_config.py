@@ -88,7 +88,7 @@ class ClusterConfig(NamedTuple):
         errors   EpisodeError
         """
         with tempfile.TemporaryDirectory(prefix="live_bridge_") as folder:
-            words = [*self.scenario, f"policies=[{','.join(policies)}]", f"replays={replays}"]
+            words = [*self.scenario, f"policies={json.dumps([*policies], ensure_ascii=False)}", f"replays={replays}"]
             for group, values in self.trained:
                 file = Path(folder, f"{group}_of_the_card.yaml")
                 file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")

@@ -45,7 +45,7 @@ def experiment(folder, **changes):
     return Experiment(**values | changes)
 
 
-async def steps_taken(plan, drifts=(), stage="verdict_episodes", **calibrated):
+async def steps_taken(plan, drifts=(), stage="verdict_episodes"):
     taken, drifts = [], iter(drifts)
 
     class Recorded(Steps):
@@ -53,7 +53,7 @@ async def steps_taken(plan, drifts=(), stage="verdict_episodes", **calibrated):
             taken.append("calibration")
             for number in range(len(self.servers)):
                 await gpu_host.write_profile(self, None, None, 60.0, folder / f"engine-{number}.yaml")
-            return {"drift": 0.0, "start_s": [60.0]} | calibrated
+            return {"drift": 0.0, "start_s": [60.0]}
 
         async def _play(self, policy, number, episode_s, folder):
             taken.append(policy)

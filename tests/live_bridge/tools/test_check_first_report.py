@@ -17,8 +17,9 @@ from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.vllm_args import option
+from live_bridge.errors import UserError
 from live_bridge.tools.calibration.probe import Timing
-from live_bridge.tools.check import ballast, engines, fine_tuning, planning, report, sharing, sizing, steps, variants
+from live_bridge.tools.check import ballast, engines, fine_tuning, planning, report, sharing, steps, variants
 from live_bridge.tools.check.experiment import FineTuning
 from live_bridge.tools.check.timeline import Timeline
 from live_bridge.tools.cluster.hardware import Gpu, Hardware
@@ -52,6 +53,7 @@ def test_the_first_report_shows_the_episode_beside_the_simulators_interval():
         ({"timer_lag_ms": 900}, "too busy"),
         ({"audit_error": "a bad signature"}, "audit failed"),
         ({"min_gain": -1.0}, "No gain is shown"),
+        ({"changes": [[1, 0, "release", "default provider"]]}, "No gain of the policy"),
     ],
 )
 def test_the_first_report_can_fail(changes, text):
@@ -154,6 +156,7 @@ async def test_training_runs_while_the_engines_are_calibrated(tmp_path, monkeypa
     [
         (1.3, 2, {}, True, False),
         (1.0, 2, {"settings": ["node.engine.api_key_file=key"]}, True, False),
+        (1.0, 2, {"episode_s": 900.0}, True, False),
         (2.0, 2, {}, True, True),
         (1.0, 3, {}, True, True),
         (1.0, 2, {"load": 0.5}, True, True),
@@ -211,6 +214,13 @@ def test_as_many_engines_as_fit_get_equal_shares(tmp_path, model, gpus, total_gi
     assert [(engine.sharers, bool(engine.ballast)) for engine in launched] == [(count // gpus, count > gpus)] * count
 
 
+def test_the_owners_share_of_memory_and_other_programs_limit_the_engines_of_a_gpu(tmp_path, model):
+    assert len(engines.to_launch(host_with(2, 140), [model], None, ["--gpu-memory-utilization", "0.9"], tmp_path)) == 2
+    occupied = replace(host_with(1, 80), gpus=(Gpu("0", gpu_host.CARD, 80, 60),))
+    with pytest.raises(UserError, match="60.0 are free"):
+        engines.to_launch(occupied, [model], 3, [], tmp_path)
+
+
 def test_engines_on_one_gpu_start_at_once_only_with_a_cache_of_a_known_size(tmp_path, model):
     known, unknown = (engines.to_launch(host_with(1, 140), [name], 4, [], tmp_path) for name in (model, "m"))
     assert len({engine.turns for engine in known}) == 4 and len({engine.turns for engine in unknown}) == 1
@@ -221,7 +231,8 @@ def test_engines_on_one_gpu_start_at_once_only_with_a_cache_of_a_known_size(tmp_
 
 def test_a_described_share_of_a_gpu_is_as_fast_and_as_dear_as_a_launched_one(tmp_path, model):
     launched, *_ = engines.to_launch(host_with(1, 79.2), [model], 2, [], tmp_path)
-    whole, half = (engines.described([f"h100:{model}"], 2, [], tmp_path, sharers)[0] for sharers in (1, 2))
+    whole, half = (engines.described([f"h100:{model}"], None, [], tmp_path, sharers)[0] for sharers in (1, 2))
+    assert len(engines.described([f"h100:{model}"], None, [], tmp_path, 3)) == 3
     steps_s = [engines.estimated_profile(engine).weight_read_s for engine in (whole, half, launched)]
     assert 2 * steps_s[0] == steps_s[1] == steps_s[2] and half.usual_cost_per_hour == launched.usual_cost_per_hour == 4.18 / 2
 
@@ -259,11 +270,17 @@ def test_a_ballast_works_only_while_its_engine_is_idle_or_does_not_answer(monkey
     assert seen == [True, False, True]
 
 
-async def test_engines_that_change_each_others_speed_get_no_verdict(tmp_path):
+def test_engines_that_change_each_others_speed_get_no_verdict_and_their_runs_are_repeated():
     summary = summary_of([10, 11], isolation=INTERFERING)
-    assert summary.verdict == "undecided" and summary.break_even_per_hour is None
-    with pytest.raises(sizing.DeclinedError, match="change each other's speed"):
-        await steps_taken(experiment(tmp_path, episodes=None), isolation=INTERFERING)
+    assert summary.verdict == "undecided" and summary.break_even_per_hour is None and steps.disturbances(summary.runs[0])
+
+
+@pytest.mark.long
+def test_the_command_without_more_time_keeps_a_finished_verdict(tmp_path):
+    summary = summary_of([10, 11], folder="none")
+    report.write(tmp_path, first_report_of(), summary)
+    report.write(tmp_path, first_report_of())
+    assert json.loads((tmp_path / "check.json").read_text())["verdict"] == "better"
 
 
 @pytest.mark.long

@@ -152,7 +152,8 @@ def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     monkeypatch.setattr(sweep, "REPEATS", 1)
     monkeypatch.setattr("live_bridge.tools.traffic.replay.LocalCluster", ForkedCluster)
     monkeypatch.setenv("WANDB_MODE", "offline")
-    python, out = gpu_host.install(tmp_path, monkeypatch, 2), tmp_path / "out"
+    monkeypatch.setattr(sizing, "SAMPLES", 2)
+    python, out = gpu_host.install(tmp_path, monkeypatch, 2), tmp_path / "a folder, with a comma"
     args = ["check", "--wandb", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}"]
     settings = ["env.decision_interval_s=1", "market.gossip_s=0.5", "agents.steps=4096", "agents.decision_interval_s=1"]
     assert cli.main([*args, "--episodes=2", "--episode-s=3", "--retries=0", *settings]) == 0
