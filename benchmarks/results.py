@@ -201,6 +201,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "week": owners.week_table,
     "check": live.check_tables,
     "sizing": live.sizing_table,
+    "first_report": live.first_report_text,
     "dry_runs": live.dry_runs_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,

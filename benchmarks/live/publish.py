@@ -1,14 +1,13 @@
-"""Stores a finished `live_bridge check --fine-tune`, and writes its tables and its figure into the manual."""
+"""Stores the verdict or the first report of a `live_bridge check`, and writes its tables into the manual."""
 
 import argparse
 import json
-import shlex
 import subprocess
 import tomllib
 from dataclasses import asdict
 from pathlib import Path
 
-from benchmarks.live.report import LOCAL_FLAGS
+from benchmarks.live.report import public_command
 from benchmarks.measure import ROOT
 from benchmarks.results import FIGURES, fill
 from live_bridge.tools.check.steps import read_observations
@@ -24,6 +23,7 @@ def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.live.publish", description=__doc__)
     parser.add_argument("out", type=Path, metavar="FOLDER", help="the check's --out")
     parser.add_argument("commit", metavar="COMMIT", help="the full hash of the code that ran it")
+    parser.add_argument("--first-report", metavar="NAME", help="store only the first report, as live/NAME")
     args = parser.parse_args()
     folder = args.out
     if not (folder / "check.json").exists():
@@ -33,7 +33,17 @@ def main() -> None:
         parser.error(f"COMMIT must be a commit of this repository, got {args.commit}; fetch it first")
     release = tomllib.loads(project.stdout.decode())["project"]["version"]
     content = json.loads((folder / "check.json").read_text(encoding="utf-8"))
-    content["command"] = shlex.join(arg for arg in shlex.split(content["command"]) if not arg.startswith(LOCAL_FLAGS))
+    if args.first_report:
+        first = content["first_report"]
+        stamp = {"commit": args.commit, "command": public_command(first["command"])}
+        file = RESULT.with_stem(args.first_report)
+        file.write_text(json.dumps(first | stamp) + "\n", encoding="utf-8")
+        print(f"wrote {file}; `make results` writes its table")
+        return
+    if not content["verdict"]:
+        parser.error(f"{folder} has no verdict; repeat the check with --max-hours, or add --first-report NAME")
+    content.pop("first_report", None)
+    content["command"] = public_command(content["command"])
     observed = read_observations(folder, content["runs"])
     content["behaviour"] = {role: [*map(asdict, behaviour.differences(episodes))] for role, episodes in observed.items()}
     summary = Summary.from_json(content)

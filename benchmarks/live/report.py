@@ -2,18 +2,30 @@
 
 import shlex
 from collections.abc import Mapping
+from dataclasses import fields
 from statistics import fmean
 from typing import Any
 
 from live_bridge.scheduler.engines import POLICY
 from live_bridge.tools.check.fine_tuning import quote_note
+from live_bridge.tools.check.first_report import FirstReport
 from live_bridge.tools.check.planning import tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
+from live_bridge.tools.check.report import first_text
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
 from live_bridge.tools.check.variants import QUICK_START_S, SLOW_START_S
 from wwwserve.agents.benchmark.reports import markdown
 
 LOCAL_FLAGS = "--out=", "--python="
+
+
+def public_command(command: str) -> str:
+    return shlex.join(arg for arg in shlex.split(command) if not arg.startswith(LOCAL_FLAGS))
+
+
+def first_report_text(results: Mapping[str, Any]) -> str:
+    first = FirstReport(**{field.name: results[field.name] for field in fields(FirstReport)})
+    return "\n".join([f"`{first.command}`", "", "```text", *dict.fromkeys(first.engines), *first_text(first), "```"])
 
 
 def _release_note(results: Mapping[str, Any]) -> str:
@@ -36,8 +48,7 @@ def check_tables(results: Mapping[str, Any]) -> str:
     )
     engines = summary.calibration["errors"]
     errors = ", ".join(f"{name.replace('_', ' ')} {max(abs(one[name]) for one in engines):.1%}" for name in engines[0])
-    command = shlex.join(arg for arg in shlex.split(summary.command) if not arg.startswith(LOCAL_FLAGS))
-    parts = [f"`{command}`", means]
+    parts = [f"`{public_command(summary.command)}`", means]
     own = [
         f"{sum(count for decider, count in counts.items() if decider.startswith(POLICY))} of {counts.total()} {kind}"
         for kind, counts in summary.decisions["policy"].items()
