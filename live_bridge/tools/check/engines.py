@@ -56,6 +56,8 @@ _NOT_ESTIMATED = (
 )
 """Beginnings of the flags whose effect only a calibration shows."""
 _STEP_COSTS = "weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s"
+_STOP = 'rm -f "$0"; while test -e "$0.running"; do sleep 0.1; done'
+"""It waits for the end of the process: vLLM may answer again while it shuts down, which a node would take for a start."""
 TIMEOUT_S = 3600
 """Of a start, which may download the model, and of a stop, which may wait for a start on the same GPU."""
 
@@ -225,7 +227,7 @@ def _switched(url: str, folder: Path, number: int, args: Sequence[str]) -> dict[
     switch = str(_switch_file(folder, number))
     has_priorities = option_text(args, "--scheduling-policy") == "priority"
     settings: dict[str, Any] = {"kind": "vllm", "url": url, "priority_scheduling": has_priorities}
-    settings |= {"start_command": ["touch", switch], "stop_command": ["rm", "-f", switch]}
+    settings |= {"start_command": ["touch", switch], "stop_command": ["sh", "-c", _STOP, switch]}
     return settings | {"start_timeout_s": TIMEOUT_S, "stop_timeout_s": TIMEOUT_S}
 
 
@@ -279,10 +281,13 @@ async def supervised(engines: Sequence[Engine], client: HttpClient, folder: Path
 
 
 async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, has_served: asyncio.Event, client: HttpClient) -> None:
+    running = Path(f"{switch}.running")
     try:
         while True:
+            running.unlink(missing_ok=True)
             await _until(switch.exists)
             async with gpu:
+                running.touch()
                 await process.start()
                 while switch.exists() and not await process.is_healthy(client):
                     if process.exit_status is not None and not await process.retry_without_deep_gemm():
@@ -300,6 +305,7 @@ async def _follow(switch: Path, process: EngineProcess, gpu: asyncio.Lock, has_s
     finally:
         await process.stop()
         switch.unlink(missing_ok=True)
+        running.unlink(missing_ok=True)
 
 
 async def _run_ballast(ballast: EngineProcess, has_served: asyncio.Event) -> None:

@@ -20,6 +20,8 @@ MAX_LATENCY_ERROR = 0.1
 """As in `compare` under a medium load."""
 MIN_POLICY_SHARE = 0.9
 """Of the starts and releases."""
+MAX_OVERRIDDEN = 0.5
+"""Of the decisions. After a few misses, which the replays may not have, limits choose the tiers and the price for a while."""
 SIGNS = {"serving": "#", "draining": "-", "stopping": "-", "starting": "+", "released": "."}
 COLUMNS = 60
 NO_VERDICT = "One episode is no verdict."
@@ -113,8 +115,10 @@ class FirstReport:
     def deviations(self) -> list[str]:
         """Signs that the nodes did something else than the policy does in the simulator."""
         run, signs = self.run, []
-        if share := run["other_actions"]:
-            signs.append(f"at least {share:.0%} of their decisions differ from the policy's in the simulator")
+        has_misses = run["real"]["slo_attainment"] < 1.0
+        if (share := run["other_actions"]) > (MAX_OVERRIDDEN if has_misses else 0.0):
+            cause = " (safety limits override a policy after misses)" if has_misses else ""
+            signs.append(f"at least {share:.0%} of their decisions differ from the policy's in the simulator{cause}")
         if not run["releases_by"] and run["intervals"]["gpu_cost"][1] < 1.0 - 1e-6:
             signs.append("they released no engine, whereas every simulated replay does")
         if run["fallbacks"]:
@@ -181,7 +185,7 @@ class FirstReport:
         times_s = [(column + 0.5) * self.episode_s / COLUMNS for column in range(COLUMNS)]
         for engine in range(len(self.engines)):
             signs = (
-                SIGNS.get(state, "?") for begin_s, end_s, state in self.spans(engine) for at in times_s if begin_s <= at < end_s
+                SIGNS.get(state, "!") for begin_s, end_s, state in self.spans(engine) for at in times_s if begin_s <= at < end_s
             )
             yield f"engine {engine:<2} {''.join(signs)}"
-        yield f"From 0 to {self.episode_s:g} s: # serving, - draining, . released, + starting"
+        yield f"From 0 to {self.episode_s:g} s: # serving, - draining, . released, + starting, ! down"

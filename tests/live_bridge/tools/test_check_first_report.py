@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import shlex
 import shutil
 import sys
@@ -18,12 +19,14 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
+from live_bridge.http.client import HttpClient
 from live_bridge.tools.calibration.probe import Timing
 from live_bridge.tools.check import ballast, engines, fine_tuning, planning, report, sharing, steps, variants
 from live_bridge.tools.check.experiment import FineTuning
 from live_bridge.tools.check.timeline import Timeline
 from live_bridge.tools.cluster.hardware import Gpu, Hardware
 from live_bridge.tools.cluster.local_cluster import NodeState
+from live_bridge.tools.cluster.real_engines import Server, settings_of
 from live_bridge.tools.compare.metric_diff import numbers
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.tools import gpu_host
@@ -48,7 +51,7 @@ def test_the_first_report_shows_the_episode_beside_the_simulators_interval():
         ({"drift": 0.4}, "took 40% more time than in its calibration"),
         ({"isolation": INTERFERING}, "10.0 ms while the others idle, and 12.0 ms while they work"),
         ({"isolation": INTERFERING | {"idle_s": 0.014}}, "claims no saving"),
-        ({"other_actions": 0.5}, "did not follow the policy"),
+        ({"other_actions": 0.6}, "did not follow the policy"),
         ({"releases_by": {}}, "did not follow the policy"),
         ({"timer_lag_ms": 900}, "too busy"),
         ({"audit_error": "a bad signature"}, "audit failed"),
@@ -65,6 +68,25 @@ def test_a_policy_that_may_release_nothing_is_followed_by_nodes_that_release_not
     first = first_report_of(releases_by={}, changes=[])
     first.run["intervals"]["gpu_cost"] = [0.9, 1.0]
     assert not first.deviations and not first.is_run_by_policy
+
+
+def test_limits_may_override_some_levels_only_after_misses():
+    first = first_report_of(other_actions=0.3)
+    assert not first.deviations
+    first.run["real"] = first.run["real"] | {"slo_attainment": 1.0}
+    assert first.deviations
+
+
+@pytest.mark.e2e
+async def test_a_release_ends_only_with_the_engines_process(tmp_path, monkeypatch):
+    host = replace(host_with(1, 80), python=gpu_host.install(tmp_path, monkeypatch, 1))
+    [engine] = engines.to_launch(host, ["m"], 1, [], tmp_path)
+    async with HttpClient() as client, engines.supervised([engine], client, tmp_path):
+        await Server(settings_of(engine.settings, {}, tmp_path), client).set_running(running=True)
+        await (await asyncio.create_subprocess_exec(*engine.settings["stop_command"])).wait()
+        [launch] = gpu_host.launches(tmp_path)
+        with pytest.raises(ProcessLookupError):
+            os.kill(launch["pid"], 0)
 
 
 def test_starts_by_a_limit_are_not_credited_to_the_policy():
