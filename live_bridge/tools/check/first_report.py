@@ -18,6 +18,7 @@ METRICS = {
 """Name, heading, factor and format of each."""
 MAX_LATENCY_ERROR = 0.1
 """As in `compare` under a medium load."""
+MAX_CAPACITY_ERROR = 0.1
 MIN_POLICY_SHARE = 0.9
 """Of the starts and releases."""
 MAX_OVERRIDDEN = 0.5
@@ -147,6 +148,12 @@ class FirstReport:
 
     def findings(self) -> Iterator[str]:
         yield f"Intervals are the ranges of {REPLAYS} simulated replays of the same requests, which hold 95% of further ones."
+        error = max((one.get("capacity", 0.0) for one in self.calibration.get("errors", ())), key=abs, default=0.0)
+        if abs(error) > MAX_CAPACITY_ERROR:
+            yield (
+                f"The calibration is {error:+.0%} off an engine's measured capacity, and so is the demand that it has sized. "
+                f"If the host was busy, delete {self.calibration['folder']} in --out to calibrate again."
+            )
         for reason, count in self.run["failures"].items():
             yield f"Failed {count} times: {reason}"
         yield from (str(one) for one in isolations(self.run) if one.holds)

@@ -89,6 +89,13 @@ async def test_a_release_ends_only_with_the_engines_process(tmp_path, monkeypatc
             os.kill(launch["pid"], 0)
 
 
+@pytest.mark.parametrize("error", [0.04, 0.2])
+def test_a_calibration_that_misjudges_the_capacity_is_named(error):
+    first = first_report_of()
+    first.calibration["errors"] = [{"capacity": 0.01}, {"capacity": error}]
+    assert any("+20% off" in text for text in first.findings()) == (error > 0.1)
+
+
 def test_starts_by_a_limit_are_not_credited_to_the_policy():
     first = first_report_of(changes=[[1, 0, "release", "policy, allowed by the fallback"], [2, 0, "start", "fallback"]])
     assert first.attribution.startswith("Only in part: the policy decided 1 of 2")
