@@ -10,7 +10,7 @@ from typing import Any
 
 from benchmarks.measure import ROOT, report
 
-HOSTS = "h200_qwen3_8b/4", "h200_qwen3_32b", "l40s_qwen3_8b"
+HOSTS = "h200_qwen3_8b/4", "l40s_qwen3_8b", "l4_qwen3_8b"
 COLUMNS = "slowdown", "start_s", "episode_s", "gain", "gain_percent", "cost_percent", "attainment_percent"
 ROW = re.compile(r"^ *x (\S+) +(\d+) +(\d+) +([-+][\d,]+) +(\d+)% +(\d+)% +([\d.]+)%$", re.MULTILINE)
 
