@@ -7,6 +7,7 @@ import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,8 @@ CHOICE_EPISODE = -2
 """The fine-tuned policy and the control are chosen on episodes that neither size nor judge the check."""
 FIRST_EPISODE = -3
 """That of the first report. It counts for no verdict, since a user may go on because of what it has shown."""
+IS_BACKGROUND = ContextVar("is_background", default=False)
+"""Set by a task whose processes must leave the CPU to a calibration."""
 Samples = dict[str, Any]
 """The output of wwwserve.agents.evaluation.sample_episodes."""
 
@@ -94,9 +97,9 @@ def lengths_s(experiment: Experiment, start_s: float = 0.0) -> list[float]:
 
 
 @asynccontextmanager
-async def running_module(module: str, *args: str, is_timed: bool = False, **options: Any) -> AsyncIterator[Process]:
-    """Start `python -m module`, and terminate it if it still runs when the block ends. Others leave the CPU to a timed one."""
-    prefix = () if is_timed else ("nice", "-n", "19")
+async def running_module(module: str, *args: str, **options: Any) -> AsyncIterator[Process]:
+    """Start `python -m module`, and terminate it if it still runs when the block ends."""
+    prefix = ("nice", "-n", "19") if IS_BACKGROUND.get() else ()
     process = await asyncio.create_subprocess_exec(*prefix, sys.executable, "-m", module, *args, **options)
     try:
         yield process
