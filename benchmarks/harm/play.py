@@ -19,7 +19,6 @@ from benchmarks.virtual_loop import ThreadlessLoop
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.fake.server import SPREAD
-from live_bridge.engine.speed import slowed
 from live_bridge.event_loop import run_loop
 from live_bridge.execution.answer_events import EVENT, has_output
 from live_bridge.execution.request import FORECAST_HEADER, PATHS
@@ -30,6 +29,7 @@ from live_bridge.node.deployment.setup import node_settings
 from live_bridge.node.node import Node
 from live_bridge.node_plan import NodePlan
 from wwwserve.market.deadlines import meets_token_objectives
+from wwwserve.plan.fleet import slowed
 
 MODEL = "paced"
 

@@ -197,9 +197,3 @@ def _overlap(start: Floats, end: Floats, weight: Floats) -> Floats:
     area = np.zeros(len(times))
     area[order[1:]] = np.cumsum(level[:-1] * np.diff(times[order]))
     return area[len(start) :] - area[: len(start)]
-
-
-def slowed(profile: EngineProfile, factor: float) -> EngineProfile:
-    """Multiply the time of every step."""
-    costs: dict[str, Any] = {name: factor * getattr(profile, name) for name in COSTS}
-    return replace(profile, **costs)

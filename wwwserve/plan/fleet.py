@@ -7,7 +7,7 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from live_bridge.engine.speed import slowed
+from live_bridge.engine.speed import COSTS
 from wwwserve.conf import ConfigError, load_checked, merge, names, read_yaml, validate
 from wwwserve.hardware import roofline
 from wwwserve.hardware.costs import Cost, in_one_currency
@@ -177,6 +177,11 @@ class Fleet:
         if start_s is not None:
             engines = [replace(engine, profile=replace(engine.profile, start_s=start_s)) for engine in engines]
         return replace(self, engines=engines)
+
+
+def slowed(profile: EngineProfile, factor: float) -> EngineProfile:
+    costs: dict[str, Any] = {name: factor * getattr(profile, name) for name in COSTS}
+    return replace(profile, **costs)
 
 
 def _with_price(engine: Engine, price: float) -> Engine:

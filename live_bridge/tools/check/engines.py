@@ -13,7 +13,6 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile, with_card_defaults
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.process import EngineProcess, check_paced, command, paced_command
-from live_bridge.engine.speed import slowed
 from live_bridge.engine.vllm_args import (
     config_args,
     data_parallel_ranks,
@@ -56,6 +55,7 @@ _NOT_ESTIMATED = (
     *("--enforce-eager", "--cpu-offload", "--offload", "--dtype", "--no-enable-chunked-prefill", "--hf-overrides", "--revision"),
 )
 """Beginnings of the flags whose effect only a calibration shows."""
+_STEP_COSTS = "weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s"
 _STOP = 'rm -f "$0"; while test -e "$0.running"; do sleep 0.1; done'
 """It waits for the end of the process: vLLM may answer again while it shuts down, which a node would take for a start."""
 TIMEOUT_S = 3600
@@ -196,6 +196,11 @@ def estimated_profile(engine: Engine) -> EngineProfile:
             warn_once(f"--vllm-args: the profile {name} is fixed, and ignores {', '.join(options)}; use --profiles GPU:MODEL")
     profile = slowed(with_scheduler_args(profile, args), engine.sharers)
     return replace(profile, max_num_seqs=min(profile.max_num_seqs, places), cost_per_hour=profile.cost_per_hour / engine.sharers)
+
+
+def slowed(profile: EngineProfile, factor: float) -> EngineProfile:
+    """Multiply the time of every step."""
+    return replace(profile, **{name: factor * getattr(profile, name) for name in _STEP_COSTS})
 
 
 def _model_options(args: Sequence[str]) -> dict[str, object]:

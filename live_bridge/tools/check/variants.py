@@ -10,8 +10,8 @@ from pathlib import Path
 import numpy as np
 import yaml
 
-from live_bridge.engine.speed import slowed
 from live_bridge.tools.check import sizing
+from live_bridge.tools.check.engines import slowed
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import Array
 from wwwserve.market.profile import EngineProfile

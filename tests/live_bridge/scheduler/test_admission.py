@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from live_bridge.config import load_profile, load_terms
-from live_bridge.engine.speed import COSTS, slowed
+from live_bridge.engine.speed import COSTS
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.requests import SchedulerConfig
 from live_bridge.scheduler.state_machine import Scheduler
@@ -18,6 +18,7 @@ from wwwserve.market import capacity, engine_model, pacing
 from wwwserve.market.admission import OFF, REJECT, WAIT
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import to_record
+from wwwserve.plan.fleet import slowed
 
 PROFILE = load_profile("a100_qwen3_8b")
 CAPACITY = 9.5  # requests per s

@@ -17,7 +17,6 @@ from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
-from live_bridge.engine.speed import slowed
 from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -206,7 +205,7 @@ async def test_another_machine_takes_a_prepared_policy_that_fits_or_is_all_it_ca
     if not has_torch:
         monkeypatch.setitem(sys.modules, "torch", None)
         await fine_tuning.check_settings(moved, [], tmp_path)
-    tuned, _ = await fine_tuning.fine_tune(moved, [slowed(PROFILE, slowdown)] * count)
+    tuned, _ = await fine_tuning.fine_tune(moved, [engines.slowed(PROFILE, slowdown)] * count)
     assert train.call_count == 1 + trains and tuned.policies[0].startswith(str(moved.folder))
 
 
