@@ -51,6 +51,8 @@ class AttemptLoop:
         """Return whether there is another attempt, on the same engine."""
         if attempt.is_paused:
             await asyncio.sleep(PAUSE_POLL_S)
+            if any(one.is_paused and one.target == attempt.target for one in self.job.attempts[:-1]):
+                self.job.attempts.pop()  # a pause may last for hours
         return attempt.is_paused
 
     async def _look_behind_proxy(self, attempt: Attempt) -> None:

@@ -300,6 +300,14 @@ async def test_a_request_waits_for_a_paused_engine(tmp_path, monkeypatch, path, 
         assert last.is_served and paused and all(one.is_paused for one in paused)
 
 
+async def test_a_long_pause_does_not_grow_a_request_that_bypasses_the_queues(tmp_path, monkeypatch):
+    monkeypatch.setattr(attempt_loop, "PAUSE_POLL_S", 0.0)
+    async with site(tmp_path, tick_s=0.02) as own:
+        fail_first(own, *[PAUSED] * 20)
+        assert await ask(own, RERANK) == (200, None)
+        assert len(own.job.attempts) == 2
+
+
 async def test_a_request_leaves_a_paused_engine_for_its_replica(tmp_path):
     async with site(tmp_path, 2, tick_s=0.02) as own:
 
