@@ -130,13 +130,13 @@ def _show_earlier_check(args: argparse.Namespace) -> bool:
     """Print the findings if an earlier release has finished this very command in --out, and return whether it has."""
     from live_bridge.tools.check import report
 
-    summary, page = report.of_earlier_release(args.out) or (None, None)
-    if summary is None:
+    content, page = report.of_earlier_release(args.out) or (None, None)
+    if content is None:
         return False
-    stored = _parser().parse_intermixed_args(shlex.split(summary.command)[2:])
-    if _command(argparse.Namespace(**vars(stored) | {"out": args.out, "wandb": args.wandb})) != _command(args):
+    stored, unknown = _parser().parse_known_intermixed_args(shlex.split(content["command"])[2:])
+    if unknown or _command(argparse.Namespace(**vars(stored) | {"out": args.out, "wandb": args.wandb})) != _command(args):
         return False
-    print(*report.verdict_text(summary), "", sep="\n")
+    print(*report.verdict_text(Summary.from_json(content)), "", sep="\n")
     print(f"An earlier release has finished this check, and written {page}. For a new one, choose another --out.")
     return True
 

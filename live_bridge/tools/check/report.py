@@ -300,10 +300,10 @@ def write(folder: Path, first: FirstReport, summary: Summary | None = None) -> N
     print(f"wrote {folder / PAGE_FILE}", flush=True)
 
 
-def of_earlier_release(folder: Path) -> tuple[Summary, Path] | None:
-    """Return a check of 0.19.0 or earlier that has finished in this folder, and its page."""
+def of_earlier_release(folder: Path) -> tuple[dict[str, Any], Path] | None:
+    """Return the data of a check of 0.19.0 or earlier that has finished in this folder, and its page."""
     for prefix in "", EARLIER:
         file = folder / f"{prefix}{DATA_FILE}"
         if file.exists() and "first_report" not in (content := read_result(file)):
-            return Summary.from_json(content), folder / f"{prefix}{PAGE_FILE}"
+            return content, folder / f"{prefix}{PAGE_FILE}"
     return None

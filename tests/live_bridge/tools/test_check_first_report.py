@@ -325,3 +325,9 @@ def test_a_check_of_the_last_release_opens_by_its_command_and_outlasts_a_new_one
         assert f"{stored['verdict'].capitalize()}: the welfare" in output and f"written {tmp_path / page}" in output
         assert (tmp_path / page).read_text() == "the page"
         report.write(tmp_path, first_report_of())
+
+
+def test_an_earlier_check_with_other_options_and_fields_does_not_block_its_folder(tmp_path, capsys):
+    (tmp_path / "check.json").write_text(json.dumps({"command": "live_bridge check --model=m --gone"}))
+    assert cli.main(["check", "--model=m", "--episodes=1", f"--out={tmp_path}"]) == 2
+    assert "--episodes must be >= 2" in capsys.readouterr().err
