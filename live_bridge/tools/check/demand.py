@@ -65,9 +65,11 @@ def scenario(
     }
 
 
-def varied_wave(episode_s: float) -> dict[str, list[float]]:
-    """Return the waves of a training: each episode draws its level, depth, period and phase."""
-    return {"level": [0.35, 0.5], "depth": [0.65, 0.95], "period_s": [0.6 * episode_s, 1.3 * episode_s]}
+def varied_wave(episode_s: float, *, is_steep: bool) -> dict[str, list[float]]:
+    """Return the waves of a training: each episode draws its level, depth, period and phase. Steep ones nearly fill all engines."""
+    if is_steep:
+        return {"level": [0.35, 0.5], "depth": [0.65, 0.95], "period_s": [0.6 * episode_s, 1.3 * episode_s]}
+    return {"level": [0.32, 0.45], "depth": [0.65, 0.9], "period_s": [0.8 * episode_s, 1.3 * episode_s]}
 
 
 def mean_rps(scenario: Mapping[str, Any]) -> float:

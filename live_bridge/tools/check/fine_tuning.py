@@ -38,12 +38,11 @@ NAME, START = "finetuned", "ppo_waves"
 PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
 MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 """Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
-CANDIDATES = (
-    {"epochs": 2, "minibatch": 1024, "learning_rate": 0.003, "gae_lambda": 0.8},
-    {"epochs": 4, "minibatch": 512, "learning_rate": 0.003, "gae_lambda": 0.8},
-    {"epochs": 5, "minibatch": 512, "learning_rate": 0.005, "gae_lambda": 0.9},
-)
-"""They train side by side. Fast engines need large updates, which on others may end in a policy that hardly releases."""
+CANDIDATES = (1.0, True), (1.5, False), (2.25, False)
+"""They train side by side: each one's factor on the rent, and whether its waves are steep.
+
+A short training releases too little, which the factor offsets. On fast engines, misses outweigh the rent, so the first is cautious.
+"""
 TWINS = (1.0, 30.0, 60.0), (SLOWER, 12.0, 50.0), (FASTER, 45.0, 75.0), (1.2, 70.0, 110.0)
 """The scenarios of a training: the time of a step over the description's, and the range of the start times in seconds."""
 HORIZON_S = 1200.0
@@ -54,10 +53,18 @@ WITHOUT_GPUS = {"CUDA_VISIBLE_DEVICES": "", "HIP_VISIBLE_DEVICES": ""}
 """The trainer needs none, and must not open a context on a card that vLLM has filled."""
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
-LEARNER = {"balance": "false", "gamma": 0.95, "networks": 8}
+LEARNER = {"balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 8, "minibatch": 1024}
 """Small batches suit a short training."""
-COMMIT_ONLY = {"agents.heads": "[commit]", "agents.fixed_levels": "{accept:4,forward:1,price:1}", "quote_search.start": "always_on"}
-"""Without --policy. Levels that are drawn at random, and a learned quote, add noise to the few steps of this training."""
+COMMIT_ONLY = {
+    "agents.heads": "[commit]",
+    "agents.fixed_levels": "{accept:4,forward:1,price:1}",
+    "quote_search.start": "always_on",
+    "agents.gae_lambda": 0.9,
+    "agents.minibatch": 512,
+    "agents.epochs": 5,
+    "agents.learning_rate": 0.005,
+}
+"""Without --policy. Other levels and a learned quote add noise to the few steps of this training; one head bears larger updates."""
 
 
 def missing_package() -> str | None:
@@ -74,7 +81,7 @@ async def check_settings(experiment: Experiment, profiles: Sequence[EngineProfil
             f"{name}. Copy the folder of a --dry-run there, name a --policy, or run: {install_command(name)}"
         )
     log = folder / "train.log"
-    settings = await write_twins(replace(experiment, load=0.01), profiles, folder)
+    settings, *_ = await write_twins(replace(experiment, load=0.01), profiles, folder)
     if await _run_trainer([*_as_args(settings), "tracking=none", "--cfg=job"], log):
         raise ConfigError(f"fine-tuning: {last_lines(log, 3)}")
 
@@ -153,36 +160,38 @@ async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None =
                     print(f"  {log.parent.name}: {line}", flush=True)
 
 
-async def write_twins(experiment: Experiment, profiles: Sequence[EngineProfile], folder: Path) -> dict[str, object]:
-    """Write the check's scenario with varied engines and waves, and its market. Return the settings that train on them."""
+async def write_twins(experiment: Experiment, profiles: Sequence[EngineProfile], folder: Path) -> list[dict[str, object]]:
+    """Write the check's scenario with varied engines and waves, and its market. Return the settings of each candidate."""
     assert experiment.fine_tuning
     start_s = max(profile.start_s for profile in profiles)
     *twins, (slowdown, low_s, high_s) = TWINS
     twins.append((slowdown, low_s, max(high_s, 1.1 * start_s)))
     horizon_s = experiment.whole_intervals_s(max(HORIZON_S, experiment.first_episode_s(start_s)))
-    files = [folder / (f"twin-{number}.yaml" if number else "twin.yaml") for number in range(len(twins))]
+    names = ["twin", *(f"twin-{number}" for number in range(1, len(twins)))]
+    candidates = _candidate_folders(folder)
 
-    async def write(file: Path, slowdown: float, *starts_s: float) -> sizing.Samples:
-        own = file.with_suffix("")
-        varied = Variant(slowdown, start_s).write_profiles(profiles, own)
-        simulation = await sizing.simulate(experiment, varied, horizon_s, own, policies=())
-        wave = demand.varied_wave(experiment.first_episode_s(fmean(starts_s)))
-        env = simulation["env"] | {"name": file.stem, "wave": wave, "engine_jitter": ENGINE_JITTER}
+    async def write(name: str, slowdown: float, *starts_s: float) -> sizing.Samples:
+        varied = Variant(slowdown, start_s).write_profiles(profiles, folder / name)
+        simulation = await sizing.simulate(experiment, varied, horizon_s, folder / name, policies=())
+        env = simulation["env"] | {"name": name, "engine_jitter": ENGINE_JITTER}
         env |= {"max_requests": None, "max_duels": None}  # sized for the new waves
-        env["reward"]["latency"] = 0.0  # the welfare has no such term
         env["providers"] = [provider | {"start_s": [*starts_s]} for provider in env["providers"]]
-        file.write_text(yaml.safe_dump(env, sort_keys=False), encoding="utf-8")
+        for candidate, (rent_factor, is_steep) in zip(candidates, CANDIDATES, strict=True):
+            wave = demand.varied_wave(experiment.first_episode_s(fmean(starts_s)), is_steep=is_steep)
+            reward = env["reward"] | {"latency": 0.0, "gpu_cost": rent_factor * env["reward"]["gpu_cost"]}  # welfare has no latency
+            candidate.mkdir(exist_ok=True)
+            (candidate / f"{name}.yaml").write_text(
+                yaml.safe_dump(env | {"wave": wave, "reward": reward}, sort_keys=False), "utf-8"
+            )
         return simulation
 
-    first, *_ = await asyncio.gather(*(write(file, *twin) for file, twin in zip(files, twins, strict=True)))
+    first, *_ = await asyncio.gather(*(write(name, *twin) for name, twin in zip(names, twins, strict=True)))
     (folder / "market.yaml").write_text(yaml.safe_dump(first["market"], sort_keys=False), encoding="utf-8")
     requests_per_step = demand.mean_rps(first["env"]) * first["env"]["decision_interval_s"]
     steps = min(max(round(MAX_REQUESTS / requests_per_step), MIN_STEPS), MAX_STEPS)
     steps = round(steps * min(max(len(profiles) / 4, 1.0), 2.0))  # more providers fill an update with fewer episodes
     settings: dict[str, object] = {
         "preset": "finetune",
-        "env": files[0],
-        "mixture": f"[{','.join(map(_quoted, files[1:]))}]",
         "market": folder / "market.yaml",
         "name": NAME,
         "finetune.keep_limits": "true",  # it learns under the limits that it will run under
@@ -194,7 +203,13 @@ async def write_twins(experiment: Experiment, profiles: Sequence[EngineProfile],
     settings |= {"agents.steps": steps, "agents.heads": "null", "quote_search.share": 0}  # no search unless asked for
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
     given = dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
-    return settings | ({} if given.keys() & {"agents.warm_start", "agents.heads"} else COMMIT_ONLY) | given
+    settings |= ({} if given.keys() & {"agents.warm_start", "agents.heads"} else COMMIT_ONLY) | given
+    files = ([candidate / f"{name}.yaml" for name in names] for candidate in candidates)
+    return [settings | {"env": env, "mixture": f"[{','.join(map(_quoted, others))}]"} for env, *others in files]
+
+
+def _candidate_folders(folder: Path) -> list[Path]:
+    return [folder / f"candidate-{number + 1}" for number in range(len(CANDIDATES))]
 
 
 async def train(experiment: Experiment, profiles: Sequence[EngineProfile], about: Result, folder: Path) -> Result:
@@ -202,25 +217,24 @@ async def train(experiment: Experiment, profiles: Sequence[EngineProfile], about
     assert experiment.fine_tuning
     begun_s = time.monotonic()
     group = (os.environ.get("WANDB_RUN_GROUP") or f"check-{folder.name}") if experiment.fine_tuning.uses_wandb else None
-    settings = await write_twins(experiment, profiles, folder) | {"tracking": "wandb" if group else "none"}
-    candidates = [folder / f"candidate-{number + 1}" for number in range(len(CANDIDATES))]
+    each_settings, candidates = await write_twins(experiment, profiles, folder), _candidate_folders(folder)
     try:
         async with asyncio.TaskGroup() as tasks:
-            for number, (learner, candidate) in enumerate(zip(CANDIDATES, candidates, strict=True)):
-                own = {f"agents.{key}": value for key, value in learner.items()}
-                seed = len(CANDIDATES) * experiment.fine_tuning.seed + number
-                tasks.create_task(_train_candidate(_as_args(own | settings | {"seed": seed}), candidate, group))
+            for number, (settings, candidate) in enumerate(zip(each_settings, candidates, strict=True)):
+                own = {"tracking": "wandb" if group else "none", "seed": len(CANDIDATES) * experiment.fine_tuning.seed + number}
+                tasks.create_task(_train_candidate(_as_args(settings | own), candidate, group))
     except ExceptionGroup as several:
         raise several.exceptions[0] from None
     scores = await _scores(experiment, profiles, candidates, folder)
-    best = candidates[np.argmax(scores)]
+    best, (rent_factor, _) = candidates[np.argmax(scores)], CANDIDATES[np.argmax(scores)]
     shutil.copytree(best / NAME, folder / NAME, dirs_exist_ok=True)
-    card = _replace_advice(folder / NAME)
+    card = _complete_card(folder / NAME, rent_factor)
     agents = card["config"]["agents"]
     wandb_ids = [file.stem.removeprefix("run-") for file in sorted(best.glob("wandb/*run-*/run-*.wandb"))]
     return about | {
         "start": agents["warm_start"],
         "heads": agents["heads"],
+        "rent_factor": rent_factor,
         "steps": agents["steps"],
         "scores": scores,
         "quote": str(quote_on(card).kind),
@@ -233,7 +247,6 @@ async def train(experiment: Experiment, profiles: Sequence[EngineProfile], about
 
 
 async def _train_candidate(args: Sequence[str], folder: Path, wandb_group: str | None) -> None:
-    folder.mkdir(exist_ok=True)
     log = folder / "train.log"
     if await _run_trainer([*args, f"hydra.run.dir={_quoted(folder)}", "resume=auto"], log, wandb_group):
         raise UserError(f"{log}: the fine-tuning has failed: {last_lines(log, 3)}")
@@ -246,7 +259,7 @@ async def _scores(
     start_s = max(profile.start_s for profile in profiles)
     tried = [Variant(1.0, start_s), *(Variant(*pair) for pair in product((FASTER, SLOWER), sorted({start_s, SLOW_START_S})))]
     policies = [*(str(candidate / NAME) for candidate in candidates), "always_on"]
-    experiment = replace(experiment, policies=(policies[0], policies[-1]))
+    experiment = replace(experiment, policies=(policies[0], policies[-1]))  # the first card has the true reward
     outcomes = await variants.simulate(experiment, profiles, tried, policies, folder, sizing.CHOICE_EPISODE)
     first_s = experiment.first_episode_s(start_s)
     scores = [[(one.gains.mean() - one.gains.std()) * first_s / one.episode_s for one in row] for row in outcomes.values()]
@@ -265,12 +278,14 @@ def notes(training: Mapping[str, Any]) -> Iterator[str]:
     """Describe the result of `train`; that of an earlier release has fewer keys."""
     yield (
         f"Training began with {training['start']}, and took {training['steps']:,} agent-steps on other waves. "
-        f"In --out, {training['folder']} holds the policy as {NAME}, beside twin.yaml and market.yaml."
+        f"In --out, {training['folder']} holds the policy as {NAME}, beside the files of its training."
     )
     if "scores" in training:
         yield choice_note(training["scores"])
     if "host" in training:
         yield f"It was trained for {training['host']['label']}, with varied steps and starts."
+    if training.get("rent_factor", 1.0) != 1.0:
+        yield f"Its training counted the rent {training['rent_factor']:g} times. All figures here count it once."
     if heads := training.get("heads"):
         yield f"It has learned only {' and '.join(heads)}; its other levels are fixed."
     if note := quote_note(training):
@@ -291,9 +306,11 @@ def quote_note(training: Mapping[str, Any]) -> str:
     return f"The policy {has}, after a quote search of {training['quote_steps']:,} agent-steps."
 
 
-def _replace_advice(policy: Path) -> dict[str, Any]:
-    """The training's own advice rests on two episodes. Return the card."""
+def _complete_card(policy: Path, rent_factor: float) -> dict[str, Any]:
+    """Replace the training's advice, which rests on two episodes, and state the reward by which the policy is served and judged."""
     card = read_card(policy)
+    card["config"]["env"]["reward"]["gpu_cost"] /= rent_factor
+    card.setdefault("training", {})["rent_factor"] = rent_factor
     reason = "live_bridge check trained it for this reserve, and reports whether it pays"
     card["advice"] = {"policy": "this policy", "reserve": FALLBACK, "reason": reason}
     card.pop("served", None)

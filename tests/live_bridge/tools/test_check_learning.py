@@ -84,18 +84,20 @@ def test_the_verdict_uses_only_the_episodes_that_the_baseline_ran():
 async def test_the_steadiest_good_candidate_is_chosen_on_episodes_of_its_own(tmp_path, monkeypatch):
     async def train(args, log, _group):
         card = {"config": {"agents": {"warm_start": "ppo_provider", "steps": 1, "heads": None}}, "args": args}
-        (log.parent / "finetuned").mkdir()
+        card["config"]["env"] = {"reward": {"gpu_cost": 600.0}}
+        (log.parent / "finetuned").mkdir(parents=True)
         (log.parent / "finetuned/card.yaml").write_text(yaml.safe_dump(card))
 
     always_on, erratic, steady, poor = [0, 1000], [30, 1000], [12, 1011], [2, 1002]
     played = [{"welfare": welfare, "dollars": [1], "slo_attainment": [1]} for welfare in (erratic, steady, poor, always_on)]
     simulate = AsyncMock(return_value={"played": played})
     monkeypatch.setattr(sizing, "simulate", simulate)
-    monkeypatch.setattr(fine_tuning, "write_twins", AsyncMock(return_value={}))
+    monkeypatch.setattr(fine_tuning, "write_twins", AsyncMock(return_value=[{}] * 3))
     monkeypatch.setattr(fine_tuning, "_run_trainer", train)
     monkeypatch.setattr(fine_tuning, "read_card", lambda folder: yaml.safe_load((folder / "card.yaml").read_text()))
     await fine_tuning.train(experiment(tmp_path, fine_tuning=FineTuning(seed=1), workload_s=600), [gpu_host.PROFILE], {}, tmp_path)
-    assert "seed=4" in fine_tuning.read_card(tmp_path / "finetuned")["args"]
+    card = fine_tuning.read_card(tmp_path / "finetuned")
+    assert "seed=4" in card["args"] and card["config"]["env"]["reward"]["gpu_cost"] == 400.0, "the check counts the rent once"
     assert simulate.call_args.kwargs["episode"] < sizing.SAMPLE_EPISODE < 0
 
 
@@ -162,7 +164,7 @@ def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     assert set(content["behaviour"]) == {"policy", "baseline", "control"}
     assert "Behaviour over time" in (out / "report.html").read_text() and content["control"]["name"] in check_tables(content)
     assert {yaml.safe_load(file.read_text())["capacity"]["reserve"] for file in out.glob("*/nodes/*/config.yaml")} == {"fallback"}
-    assert "curves" not in yaml.safe_load((out / training["folder"] / "twin.yaml").read_text())["wave"]
+    assert "curves" not in yaml.safe_load((out / training["folder"] / "candidate-1/twin.yaml").read_text())["wave"]
     logs = [file.read_bytes() for file in out.glob("**/offline-run-*/*.wandb")]
     assert len(logs) == len(fine_tuning.CANDIDATES) + 1 and all(training["wandb_group"].encode() in log for log in logs)
     assert sum(training["wandb_run"].encode() in log for log in logs) == 2
