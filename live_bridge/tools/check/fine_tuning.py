@@ -36,12 +36,12 @@ from wwwserve.reserve_model import FALLBACK
 
 NAME, START = "finetuned", "ppo_waves"
 PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
-MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
+MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 250_000, 1_000_000, 45_000_000
 """Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
-CANDIDATES = (1.0, True), (1.5, False), (2.25, False)
+CANDIDATES = (1.0, False), (1.5, True)
 """They train side by side: each one's factor on the rent, and whether its waves are steep.
 
-A short training releases too little, which the factor offsets. On fast engines, misses outweigh the rent, so the first is cautious.
+Mild waves give the cheaper policy, and steep ones the steadier. The factor keeps that one from leaving too many engines on.
 """
 TWINS = (1.0, 30.0, 60.0), (SLOWER, 12.0, 50.0), (FASTER, 45.0, 75.0), (1.2, 70.0, 110.0)
 """The scenarios of a training: the time of a step over the description's, and the range of the start times in seconds."""
@@ -53,18 +53,16 @@ WITHOUT_GPUS = {"CUDA_VISIBLE_DEVICES": "", "HIP_VISIBLE_DEVICES": ""}
 """The trainer needs none, and must not open a context on a card that vLLM has filled."""
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
-LEARNER = {"balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 8, "minibatch": 1024}
-"""Small batches suit a short training."""
+LEARNER = {"balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 16, "minibatch": 1024}
+"""With half the networks and steps, a policy's cost varied by ten points between seeds."""
 COMMIT_ONLY = {
     "agents.heads": "[commit]",
     "agents.fixed_levels": "{accept:4,forward:1,price:1}",
     "quote_search.start": "always_on",
     "agents.gae_lambda": 0.9,
-    "agents.minibatch": 512,
     "agents.epochs": 5,
-    "agents.learning_rate": 0.005,
 }
-"""Without --policy. Other levels and a learned quote add noise to the few steps of this training; one head bears larger updates."""
+"""Without --policy. Other levels and a learned quote add noise to the few steps of this training; one head bears more epochs."""
 
 
 def missing_package() -> str | None:

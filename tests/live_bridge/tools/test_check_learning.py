@@ -88,16 +88,16 @@ async def test_the_steadiest_good_candidate_is_chosen_on_episodes_of_its_own(tmp
         (log.parent / "finetuned").mkdir(parents=True)
         (log.parent / "finetuned/card.yaml").write_text(yaml.safe_dump(card))
 
-    always_on, erratic, steady, poor = [0, 1000], [30, 1000], [12, 1011], [2, 1002]
-    played = [{"welfare": welfare, "dollars": [1], "slo_attainment": [1]} for welfare in (erratic, steady, poor, always_on)]
+    always_on, erratic, steady = [0, 1000], [30, 1000], [12, 1011]
+    played = [{"welfare": welfare, "dollars": [1], "slo_attainment": [1]} for welfare in (erratic, steady, always_on)]
     simulate = AsyncMock(return_value={"played": played})
     monkeypatch.setattr(sizing, "simulate", simulate)
-    monkeypatch.setattr(fine_tuning, "write_twins", AsyncMock(return_value=[{}] * 3))
+    monkeypatch.setattr(fine_tuning, "write_twins", AsyncMock(return_value=[{}] * 2))
     monkeypatch.setattr(fine_tuning, "_run_trainer", train)
     monkeypatch.setattr(fine_tuning, "read_card", lambda folder: yaml.safe_load((folder / "card.yaml").read_text()))
     await fine_tuning.train(experiment(tmp_path, fine_tuning=FineTuning(seed=1), workload_s=600), [gpu_host.PROFILE], {}, tmp_path)
     card = fine_tuning.read_card(tmp_path / "finetuned")
-    assert "seed=4" in card["args"] and card["config"]["env"]["reward"]["gpu_cost"] == 400.0, "the check counts the rent once"
+    assert "seed=3" in card["args"] and card["config"]["env"]["reward"]["gpu_cost"] == 400.0, "the check counts the rent once"
     assert simulate.call_args.kwargs["episode"] < sizing.SAMPLE_EPISODE < 0
 
 
