@@ -10,8 +10,8 @@ import numpy as np
 from live_bridge.tools.calibration.probe import Probe, ProbeError, Timing
 
 REPEATS = 3
-_REPEAT_S = 10.0
-"""A batch is not measured again after this time: on a slow engine, the prefill of the largest takes a minute."""
+_REPEAT_S = 2.0
+"""A batch is not measured again after this time, which evens out short stalls. On a slow engine, the largest takes a minute."""
 _AGREEMENT = 0.02
 """Nor after two measurements that differ by less: the median of three would lie between them."""
 DECODE_TOKENS = 48
