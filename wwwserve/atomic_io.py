@@ -1,17 +1,30 @@
-"""Atomic file writes: a file appears complete or not at all, even if the process is killed."""
+"""Atomic file writes: a file appears complete or not at all, even if the process is killed.
+
+A writer locks its temporary file. The lock ends with the process, so `remove_leftovers` can tell what a killed one has left.
+"""
 
 import errno
 import json
 import os
 import re
+import shutil
 import stat
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
+
+try:
+    import fcntl
+except ImportError:  # Windows
+    fcntl = None  # type: ignore[assignment]
 
 _NO_ROOM = errno.ENOSPC, errno.EDQUOT, errno.EFBIG
+_TEMPORARY = re.compile(r"\.(.+)\.[0-9a-f]{16}")
+_ABANDONED_S = 86_400.0
+"""Without locks, a temporary file of this age counts as left over."""
 
 
 class DiskFullError(OSError):
@@ -32,26 +45,77 @@ def naming_full_disk(path: Path) -> Iterator[None]:
         raise DiskFullError(error.errno, error.strerror, error.filename or str(path)) from error
 
 
+def _lock(handle: int, *, wait: bool) -> bool:
+    """Return False if the file system has no locks. Raise BlockingIOError if the file is locked, unless `wait` is set."""
+    if fcntl is None:
+        return False
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise
+    except OSError:
+        return False
+    return True
+
+
+def remove_leftovers(folder: Path, name: str | None = None) -> None:
+    """Delete the temporary files and folders that killed processes have left for the file `name`, or for any. Raises nothing."""
+    with suppress(OSError), os.scandir(folder) as entries:
+        for entry in entries:
+            match = _TEMPORARY.fullmatch(entry.name)
+            if match and name in (None, match[1]) and entry.is_file(follow_symlinks=False):
+                with suppress(OSError), Path(entry).open("rb") as file:
+                    if _lock(file.fileno(), wait=False) or time.time() - entry.stat().st_mtime > _ABANDONED_S:
+                        shutil.rmtree(f"{entry.path}.d", ignore_errors=True)
+                        Path(entry).unlink()
+
+
+@contextmanager
+def temporary_file(path: Path, mode: int = 0o600) -> Iterator[BinaryIO]:
+    """Open a new hidden file beside `path`, and delete it afterwards unless it was renamed. `mode` is before the umask."""
+    remove_leftovers(path.parent, path.name)
+    while True:
+        temporary = path.with_name(f".{path.name}.{os.urandom(8).hex()}")  # hosts that share a folder may have equal process ids
+        try:
+            with open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
+                _lock(file.fileno(), wait=True)
+                if temporary.exists():  # before the lock, another process can take it for a leftover
+                    yield file
+                    return
+        finally:
+            with suppress(OSError):
+                temporary.unlink()
+
+
+@contextmanager
+def temporary_folder(path: Path) -> Iterator[Path]:
+    """Make a private hidden folder beside `path`, and delete it afterwards."""
+    with temporary_file(path) as lock:
+        folder = Path(f"{lock.name}.d")
+        folder.mkdir(0o700)
+        try:
+            yield folder
+        finally:
+            shutil.rmtree(folder, ignore_errors=True)
+
+
 def replace_file(path: Path, content: bytes | Iterable[bytes], *, mode: int = 0o666, like: os.stat_result | None = None) -> None:
     """Write a temporary file beside `path`, sync it, and rename it to `path`.
 
     mode   before the umask
     like   a file whose mode it gets instead, and whose owner where that is allowed
     """
-    temporary = path.with_name(f".{path.name}.{os.urandom(8).hex()}")  # hosts that share a folder may have equal process ids
-    try:
-        with naming_full_disk(path), open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
-            if like:
-                os.fchmod(file.fileno(), stat.S_IMODE(like.st_mode))
-                with suppress(PermissionError):
-                    os.fchown(file.fileno(), like.st_uid, like.st_gid)
-            file.writelines([content] if isinstance(content, bytes) else content)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(temporary, path)
-    finally:
-        with suppress(OSError):  # it is gone, unless the write has failed
-            temporary.unlink()
+    with naming_full_disk(path), temporary_file(path, mode) as file:
+        if like:
+            os.fchmod(file.fileno(), stat.S_IMODE(like.st_mode))
+            with suppress(PermissionError):
+                os.fchown(file.fileno(), like.st_uid, like.st_gid)
+        file.writelines([content] if isinstance(content, bytes) else content)
+        file.flush()
+        os.fsync(file.fileno())
+        if fcntl is None:  # Windows renames no open file
+            file.close()
+        os.replace(file.name, path)
 
 
 def write_whole(path: Path, content: bytes | Iterable[bytes]) -> None:

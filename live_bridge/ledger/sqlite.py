@@ -18,7 +18,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain, pairwise
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt, hash_chained
@@ -40,6 +39,7 @@ from live_bridge.ledger.store import (
 )
 from live_bridge.ledger.transactions import CREDIT_KINDS, VerifiedTransaction
 from live_bridge.ledger.vouchers import PresentedVoucher
+from wwwserve.atomic_io import temporary_file, temporary_folder
 
 BUSY_S = 30.0
 """Timeout for the file's lock; a batch takes milliseconds."""
@@ -488,15 +488,12 @@ def is_damaged(path: Path) -> bool:
 def _create_file(path: Path, content: bytes) -> None:
     """Create a file whole or not at all. If another store has created it meanwhile, that one stays."""
     path.parent.mkdir(0o700, exist_ok=True)
-    part = path.with_suffix(f".{os.getpid()}.{os.urandom(4).hex()}")
-    try:
-        part.touch(0o600)
-        part.write_bytes(content)
-        sync(part)
+    with temporary_file(path) as part:
+        part.write(content)
+        part.flush()
+        sync(Path(part.name))
         with suppress(FileExistsError):
-            os.link(part, path)  # a rename would replace it
-    finally:
-        part.unlink(missing_ok=True)
+            os.link(part.name, path)  # a rename would replace it
 
 
 def sync(path: Path) -> None:
@@ -544,8 +541,8 @@ def backup(path: Path, target: Path) -> None:
     errors   StoreError
     """
     try:
-        with TemporaryDirectory(prefix=f"{target.stem}-part-", dir=target.parent) as folder:
-            part = Path(folder) / target.name
+        with temporary_folder(target) as folder:
+            part = folder / target.name
             part.touch(0o600)
             with closing(sqlite3.connect(path, timeout=BUSY_S)) as source, closing(sqlite3.connect(part)) as copy:
                 source.backup(copy)
@@ -565,7 +562,8 @@ def backup(path: Path, target: Path) -> None:
 
 def copy_file(source: Path, target: Path) -> None:
     """Copy a file whole or not at all."""
-    part = target.with_name(f"{target.name}.{os.getpid()}")
-    shutil.copy2(source, part)
-    sync(part)
-    part.replace(target)
+    with temporary_folder(target) as folder:
+        part = folder / target.name
+        shutil.copy2(source, part)
+        sync(part)
+        part.replace(target)

@@ -29,6 +29,7 @@ from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.ledger.store import StoreError
 from live_bridge.node_plan import NodePlan
 from live_bridge.observability import json_logs
+from wwwserve.atomic_io import remove_leftovers
 from wwwserve.packages import install_command
 
 KB, MB = 1024, 1 << 20
@@ -68,6 +69,13 @@ def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
             (data_dir / QUOTES_MARK).touch()
     except OSError as error:
         raise UserError(f"data_dir: {data_dir}: cannot be written: {error.strerror}; name another folder") from None
+    remove_litter(data_dir)
+
+
+def remove_litter(data_dir: Path) -> None:
+    """Delete the temporary files that killed nodes and commands have left in a data folder and its subfolders."""
+    for folder in (data_dir, *data_dir.glob("*/")):
+        remove_leftovers(folder)
 
 
 def tracer_for(node_id: str, clock: Clock) -> Tracer:

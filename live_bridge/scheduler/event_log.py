@@ -57,6 +57,8 @@ class EventLog:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._path, self._header, self._soon, self._failed, self._most_bytes = path, header, soon, failed, most_bytes
         self._lock = _locked(path)
+        with suppress(OSError):  # a crash in `_turn` leaves it
+            path.with_suffix(".next").unlink()
         self._held = bytearray()
         self._due = False
         self._file: int | None = None

@@ -5,9 +5,10 @@ import pytest
 
 from live_bridge.config import NETWORK_FILE, read_settings
 from live_bridge.engine.state_file import STATE_FILE, StateFile
-from live_bridge.node.factory import INCARNATION_FILE, next_incarnation
+from live_bridge.node.factory import INCARNATION_FILE, next_incarnation, prepare_data_dir
 from live_bridge.node.storage import Storage
 from live_bridge.observability.faults import NetworkProblems
+from live_bridge.scheduler.event_log import EventLog
 from live_bridge.trade.books import FILE, Books, OpenEscrow
 from tests.live_bridge.full_disk import unwritable
 
@@ -45,3 +46,14 @@ def test_damaged_settings_and_engine_states_stop_no_start(tmp_path, content):
     for name in NETWORK_FILE, STATE_FILE:
         (tmp_path / name).write_bytes(content)
     assert StateFile(tmp_path).entry(read_settings(None, {"data_dir": str(tmp_path)}).engine) == {}
+
+
+def test_a_start_removes_what_killed_writers_have_left(tmp_path, monkeypatch):
+    monkeypatch.setattr("live_bridge.observability.json_logs.configure", Mock())
+    (tmp_path / "ledger-archive").mkdir()
+    litter = ".event_log.1.jsonl.zst.0123456789abcdef", "ledger-archive/.0.jsonl.gz.0123456789abcdef", "event_log.next"
+    for name in litter:
+        (tmp_path / name).touch()
+    prepare_data_dir(Mock(log=Mock(file=None)), tmp_path)
+    EventLog(tmp_path / "event_log.jsonl", dict, None, print).close(is_kept=False)
+    assert not [name for name in litter if (tmp_path / name).exists()]
