@@ -22,6 +22,7 @@ COSTS = {
     "kv_read_s": 2, "sequence_s": 3, "http_overhead_s": 4,
 }  # fmt: skip
 """Each cost, and which of the fitted factors scales it."""
+_OF_FIRST_TOKEN = [COSTS["token_s"], COSTS["http_overhead_s"]]
 PRIOR = np.linalg.inv(np.diag([0.5, 0.7, 0.7, 1.5, 1.0]) ** 2 + np.pad(np.full((4, 4), 4.0), (0, 1)))
 """Precision of the logarithms of the factors: GPUs differ far more in all costs together than in their proportions."""
 NOISE = 0.15
@@ -161,20 +162,26 @@ def fit(guess: EngineProfile, served: Sequence[Measured] | Floats, since_s: floa
         to_first, to_end = timeline.forecast(scaled(logs))
         return np.asarray(np.log(np.concatenate([to_end[known], to_first[streamed]]) / measured))
 
-    logs = np.zeros(len(PRIOR))
-    logs[:-1] = -np.median(errors(logs))
-    for _ in range(STEPS):  # Gauss-Newton with Huber's weights
-        error = errors(logs)
-        slopes = np.array([(errors(logs + DELTA * unit) - error) / DELTA for unit in np.eye(len(logs))])
-        weighted = slopes * min(INDEPENDENT / known.sum(), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
-        weighted[COSTS["token_s"], is_cached] = 0.0
-        change = np.linalg.solve(weighted @ slopes.T + PRIOR, weighted @ error + PRIOR @ logs)
-        logs -= change / max(np.abs(change).max(), 1.0)
-        if np.abs(change).max() < DELTA:
-            break
-    to_end, to_first = np.split(np.abs(errors(logs) - errors(np.zeros_like(logs))), [known.sum()])
-    if guess.provenance == "measured" and to_end.mean() < TOLERANCE and (not to_first.size or to_first.mean() < NOISE):
-        logs[:] = 0.0
+    def solve(logs: Floats, free: list[int]) -> Floats:
+        """Gauss-Newton with Huber's weights, for the factors that are `free`."""
+        logs = logs.copy()
+        for _ in range(STEPS):
+            error = errors(logs)
+            slopes = np.array([(errors(logs + DELTA * unit) - error) / DELTA for unit in np.eye(len(logs))[free]])
+            weighted = slopes * min(INDEPENDENT / known.sum(), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
+            weighted[free.index(COSTS["token_s"]), is_cached] = 0.0
+            change = np.linalg.solve(weighted @ slopes.T + PRIOR[np.ix_(free, free)], weighted @ error + PRIOR[free] @ logs)
+            logs[free] -= change / max(np.abs(change).max(), 1.0)
+            if np.abs(change).max() < DELTA:
+                break
+        return logs
+
+    unchanged = np.zeros(len(PRIOR))
+    logs = solve(np.append(unchanged[:-1] - np.median(errors(unchanged)), 0.0), [*range(len(PRIOR))])
+    if guess.provenance == "measured":
+        to_end, to_first = np.split(np.abs(errors(logs) - errors(unchanged)), [known.sum()])
+        if to_end.mean() < TOLERANCE:  # late first tokens are no evidence against its costs of decoding
+            logs = solve(unchanged, _OF_FIRST_TOKEN) if to_first.size and to_first.mean() >= NOISE else unchanged
     best = scaled(logs)
     values: dict[str, Any] = {
         name: float(f"{min(getattr(best, name), 10.0):.4g}") for name in COSTS

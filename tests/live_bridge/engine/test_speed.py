@@ -68,6 +68,15 @@ def test_a_calibration_is_kept_until_the_engine_clearly_differs(slowdown, is_kep
     assert (fit(calibrated, served).weight_read_s == pytest.approx(GUESS.weight_read_s, rel=1e-3)) == is_kept
 
 
+@pytest.mark.parametrize("at_once", [2.0, 12.0])
+def test_late_first_tokens_leave_a_calibrated_decode_step_as_it_is(at_once):
+    calibrated = replace(GUESS, provenance="measured")
+    served = [one._replace(first_s=one.first_s + 0.2) for one in served_by(GUESS, at_once, streamed=True)]
+    learned = fit(calibrated, served)
+    assert learned.http_overhead_s > 2 * GUESS.http_overhead_s
+    assert engine_model.decode_s(learned, 30, 60_000) == pytest.approx(engine_model.decode_s(GUESS, 30, 60_000), rel=1e-3)
+
+
 def test_a_few_streams_separate_prefill_from_decoding() -> None:
     true = replace(GUESS, token_s=GUESS.token_s / 5)
     assert fit(GUESS, served_by(true, 1.0, 8, streamed=True)).token_s == pytest.approx(true.token_s, rel=0.2)
