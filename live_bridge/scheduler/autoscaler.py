@@ -34,7 +34,7 @@ _AFTER_START = "the minimum run after a start"
 def _describe_hold(reason: int) -> str:
     """Name the limit that keeps an engine on after a proposal of this reason."""
     if reason in (reasons.LOW_ATTAINMENT, reasons.POLICY_FAILED, reasons.STARTED_ELSEWHERE):
-        return f"capacity.all_on_s, because {reasons.TEXTS[reason]}"
+        return f"the time for which engines stay on (capacity.all_on_s), because {reasons.TEXTS[reason]}"
     if reason == reasons.STORES_RESPONSES:
         return "the hour after it has stored a response"
     if reason == reasons.PURCHASE_BLOCKED:
@@ -177,15 +177,16 @@ class Autoscaler:
 
     def _explain_hold(self, engine: OwnEngine, now: float) -> str:
         node = engine.node
-        if now < engine.unknown_until_s:
-            return "the node does not know yet how long its answers are"
+        if now < node.keep_until_s <= engine.unknown_until_s:
+            return "running answers, of its users or of a buyer's, may be longer than forecast, so the demand is uncertain"
         if now < node.keep_until_s:
             until_s, limit = self._holds.get(engine.index, (0.0, ""))
             if until_s != node.keep_until_s:
                 limit = _describe_hold(node.reason)
             return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s: {limit}"
-        is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
-        return "capacity.max_starts_per_hour" if is_at_limit else "it has just started"
+        if state.has_started(node, self.limits.max_starts_per_hour, now):
+            return "it has used up its starts of this hour, so it could not start again (capacity.max_starts_per_hour)"
+        return "it has just started"
 
     def may_release(self, engine: OwnEngine, now: float) -> bool:
         return decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now) < 0

@@ -58,7 +58,7 @@ async def test_the_status_says_what_keeps_an_engine_running_now(tmp_path):
         await node.ask()
         assert node.report("why_running")["a"].startswith("a safety limit holds it for another")
         await asyncio.sleep(300.0)
-        assert node.report("why_running") == {"a": "capacity.max_starts_per_hour"}
+        assert node.report("why_running")["a"].endswith("(capacity.max_starts_per_hour)")
 
 
 @in_virtual_time

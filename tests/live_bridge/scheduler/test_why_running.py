@@ -25,7 +25,7 @@ def node():
     [
         (on.PurchaseBlocked(), "600 s: a limit under `trade`"),
         (on.EngineStarted(0), "60 s: the minimum run after a start"),
-        (on.FallbackActive(), "300 s: capacity.all_on_s, because the policy has failed"),
+        (on.FallbackActive(), "300 s: the time for which engines stay on (capacity.all_on_s), because the policy has failed"),
         (on.HandedOver([0]), "60 s: the minimum run after a handover"),
     ],
 )
@@ -36,12 +36,14 @@ def test_a_hold_on_a_running_engine_names_its_limit(node, event, limit):
 
 def test_low_attainment_names_both_of_its_settings(node):
     node.scheduler.autoscaler.record_end(node.scheduler.engines, node.now, node.now, missed=True)
-    assert why_running(node).endswith("300 s: capacity.all_on_s, because attainment is below capacity.min_attainment")
+    assert "300 s" in why_running(node)
+    assert why_running(node).endswith("(capacity.all_on_s), because attainment is below capacity.min_attainment")
 
 
 def test_the_longest_hold_is_named(node):
     node.scheduler.autoscaler.propose(node.scheduler.engines[0], reasons.STORES_RESPONSES, node.now)
     node.tell(on.PurchaseBlocked())
+    node.tell(on.DemandUnknown((), 30.0))
     assert why_running(node).endswith("3600 s: the hour after it has stored a response")
 
 
