@@ -18,8 +18,10 @@ from typing import Any, BinaryIO
 
 try:
     import fcntl
-except ImportError:  # Windows
-    fcntl = None  # type: ignore[assignment]
+
+    _IS_POSIX = True
+except ImportError:
+    _IS_POSIX = False
 
 _NO_ROOM = errno.ENOSPC, errno.EDQUOT, errno.EFBIG
 _TEMPORARY = re.compile(r"\.(.+)\.[0-9a-f]{16}")
@@ -47,7 +49,7 @@ def naming_full_disk(path: Path) -> Iterator[None]:
 
 def _lock(handle: int, *, wait: bool) -> bool:
     """Return False if the file system has no locks. Raise BlockingIOError if the file is locked, unless `wait` is set."""
-    if fcntl is None:
+    if not _IS_POSIX:
         return False
     try:
         fcntl.flock(handle, fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -113,7 +115,7 @@ def replace_file(path: Path, content: bytes | Iterable[bytes], *, mode: int = 0o
         file.writelines([content] if isinstance(content, bytes) else content)
         file.flush()
         os.fsync(file.fileno())
-        if fcntl is None:  # Windows renames no open file
+        if not _IS_POSIX:  # Windows renames no open file
             file.close()
         os.replace(file.name, path)
 
