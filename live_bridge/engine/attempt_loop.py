@@ -44,8 +44,9 @@ class AttemptLoop:
                 self.budget.spend()
             if step.action is Action.FINISH or not (self.apply(step, candidates) or await self._wait_out_pause(attempt)):
                 await self._judge_final_error(attempt)
-                self._doubt_engines()
-                return
+                break
+        if attempt and attempt.failure:
+            self._doubt_engines()
 
     async def _wait_out_pause(self, attempt: Attempt) -> bool:
         """Return whether there is another attempt, on the same engine."""
@@ -75,8 +76,8 @@ class AttemptLoop:
     def _doubt_engines(self) -> None:
         if not self.job.attempt.is_about_request:
             for attempt in self.job.attempts:
-                if isinstance(attempt.executor, int) and (attempt.is_aborted or attempt.status in (401, 500)):
-                    self.pool.engine_at(attempt).canaries.doubt()
+                if isinstance(attempt.executor, int) and attempt.failure is Failure.ERROR:
+                    self.pool.engine_at(attempt).doubt(attempt)
                 if isinstance(attempt.executor, int) and attempt.status == 401:
                     self.pool.engine_at(attempt).api.recheck(was_denied=True)
 

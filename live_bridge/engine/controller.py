@@ -427,12 +427,17 @@ class EngineController:
             dispatch(on.EngineStarted(index))
         elif not is_serving and is_expected and provider.node.power != power.STARTING:
             dispatch(on.EngineStarting(index))
-        takes_requests = not self.monitor.api.fault if is_serving else is_expected
+        takes_requests = not (self.monitor.api.fault or self._is_left_out) if is_serving else is_expected
         if provider.answers != takes_requests:
             dispatch(on.EngineDown(index) if provider.answers else on.EngineUp(index))
         is_late = self.observed is STARTING and (self._elapsed_s > self._overdue_s or self._failed_starts or self._action_error)
         if is_late and provider.node.power == power.STARTING and not provider.node.overdue:
             dispatch(on.EngineOverdue(index))
+
+    @property
+    def _is_left_out(self) -> bool:
+        """Whether it counts as down because it fails its canaries. Without an alternative, requests still try it."""
+        return self.monitor.canaries.is_broken and self._runner.view.has_alternative(self.provider)
 
     def _log_dry_run(self, following: Observed, failure: str) -> None:
         if following not in (STARTING, STOPPING) or (self._can_start and (failure or following is STARTING)):

@@ -100,6 +100,9 @@ class Failover:
 
     def _blame(self, job: InFlightRequest, engine: EngineMonitor, error: Attempt) -> None:
         self.metrics.engine_fault(engine.label, error.status)
+        if error.failure is Failure.ERROR:
+            engine.canaries.note_served_elsewhere(job)
+            engine.doubt(error)
         fault = next((one for one in _faults_for(job, engine) if one.status == error.status), None)
         if fault is None:
             fault = EngineFault(error.status, job.path, engine.models.listed_name(job.facts.model))

@@ -20,7 +20,7 @@ from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.shared_probe import PROBE_GAP_S, SharedProbe
 from live_bridge.engine.traffic import Traffic
 from live_bridge.errors import UserError
-from live_bridge.execution.attempt import PROXY_STATUSES, is_proxy_error
+from live_bridge.execution.attempt import PROXY_STATUSES, Attempt, is_proxy_error
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import ROUTES, TOKENIZING
 from live_bridge.http.client import HttpClient
@@ -43,6 +43,8 @@ MODELS_S = 3.0
 """Time limit (wall clock) for the list of models: users wait for it."""
 REACH_S = 1.0
 """Time limit (wall clock) for the question whether a proxy reaches its engine: a retry waits for it."""
+LOST_SHARE = 0.5
+"""Share of engine.silence_timeout_s after which the requests of a silent engine end."""
 
 
 @dataclass
@@ -246,6 +248,17 @@ class EngineMonitor:
             (self._has_proxy or self.canaries.is_draining) and self._clock.now() - self.answered_s <= self.stale_s
         )
 
+    def has_lost(self, job: InFlightRequest) -> bool:
+        """Return whether a request waits in vain: for a long time, the engine has passed no probe and sent no output.
+
+        An answer that has not begun may still come from a server that refuses connections while it drains, or from one without
+        metrics, which may answer nothing while it computes.
+        """
+        if self.settings is None or not (job.is_answered or (self.is_silent and self.adapter.load_path)):
+            return False
+        silent_s = self._clock.to_wall_seconds(self.probed_s - max(self.answered_s, self.traffic.output_s))
+        return silent_s > LOST_SHARE * self.settings.engine.silence_timeout_s
+
     def heard(self) -> None:
         """Record that the engine has just sent tokens, so it is up, even without metrics."""
         self.answered_s = self._clock.now()
@@ -257,12 +270,20 @@ class EngineMonitor:
             if job.attempt.is_served:
                 self.canaries.note_served(job)
 
+    def doubt(self, error: Attempt) -> None:
+        """Follow a failed attempt with canaries. Only metrics tell an engine that hangs from a slow one."""
+        engine = self.settings.engine if self.settings and self.adapter.load_path else None
+        limit_s = min(engine.first_byte_timeout_s, engine.idle_timeout_s) if engine else math.inf
+        self.canaries.doubt(has_stalled=not error.status and error.failed_s - error.started_s >= limit_s)
+
     async def _send_canaries(self) -> None:
         self.heard()
         if self.canaries.refusal or self.canaries.have_failed:  # behind a Service, only a new connection leads to another pod
             self._client.retire(self.root, self.address)
         timeout_s = self._clock.to_wall_seconds(self._patience_s)
-        if failure := await self.canaries.send(self._ask_path, timeout_s, has_key=bool(self.headers)):
+        if failure := await self.canaries.send(
+            self._ask_path, timeout_s, has_key=bool(self.headers), is_idle=not self.is_at_work()
+        ):
             self.error = self.root + failure
 
     def is_at_work(self) -> bool:
@@ -315,7 +336,7 @@ class EngineMonitor:
             serves = await self._probe(asked_s)
             if serves and not self.canaries.refusal:
                 await self._check_api()
-            if serves and not self.api.fault and (self.canaries.refusal or self.canaries.is_in_doubt):
+            if serves and not self.api.fault and self.canaries.are_due:
                 await self._send_canaries()
         except ConnectFailed as error:
             self._failed("unreachable", str(error))

@@ -171,13 +171,16 @@ class EnginePool:
     def rescue(self, *, elsewhere: bool) -> None:
         """Take unanswered requests back from engines that have stopped answering, if somebody else can execute them.
 
+        Requests that an engine has lost end in any case.
+
         elsewhere   peers can, or an engine that the node would start
         """
         elsewhere = elsewhere or self.healthy
         for engine in (*self.monitors, *self.unassigned):
             has_spoken = engine.traffic.has_spoken()
             for job, execution in () if engine.may_finish or has_spoken else engine.traffic.executions.items():
-                if not job.is_answered and (elsewhere or job.sink is None):  # a peer's: the peer finds somebody
+                can_move = not job.is_answered and (elsewhere or job.sink is None)  # a peer's: the peer finds somebody
+                if can_move or engine.has_lost(job):
                     execution.recall()
 
     @property

@@ -1,6 +1,7 @@
 """The requests of this node at one engine: those in flight, and the times and sizes of the latest that have ended."""
 
 import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -53,6 +54,8 @@ class Traffic:
         """Share of its latest prompts' tokens that were cached."""
         self.reports_hits = False  # its `usage` has shown one, so a 0 there is no placeholder
         self.progress = StreamProgress()
+        self.output_s = -math.inf
+        """When an answer last grew or was completed, in market seconds."""
         self._clock = clock
         self._adapter = adapter
         self._shared_cache_tokens = shared_cache_tokens
@@ -87,6 +90,8 @@ class Traffic:
     def has_spoken(self) -> bool:
         """Return whether answers of the engine have grown or ended since the last call: a busy one may neglect its monitor."""
         before, self._streamed = self._streamed, sum(job.tokens for job in self.executions)
+        if self._streamed > before:
+            self.output_s = self._clock.now()
         return before != self._streamed
 
     def first_token_s(self, job: InFlightRequest) -> float:
@@ -109,6 +114,8 @@ class Traffic:
             return
         if start_s is None:
             start_s = now - (time.monotonic() - attempt.started_s) * self._clock.time_scale
+        if attempt.is_served:
+            self.output_s = now
         if attempt.reported_cached:
             self.reports_hits = True
         prompt = attempt.prompt_tokens or job.expected_prompt

@@ -9,6 +9,7 @@ from live_bridge.engine import attempt_loop, canaries
 from live_bridge.engine.shared_probe import SharedProbe
 from live_bridge.errors import UserError
 from live_bridge.execution.aborts import is_drain_error, is_fault_error, is_pause_error
+from live_bridge.execution.attempt import Attempt, Failure
 from live_bridge.node.command_client import CommandClient
 from live_bridge.scheduler import routing, state_machine
 from live_bridge.tools.doctor import Doctor
@@ -357,3 +358,53 @@ async def test_callers_share_a_probe_that_begins_after_their_call_and_survives_a
     later.pop(0).cancel()
     may_end.set()
     assert (await first, set(await asyncio.gather(*later))) == (1, {2})
+
+
+UNAVAILABLE = status(503, b'{"error": {"message": "out of order"}}')
+
+
+@pytest.mark.parametrize(
+    "script",
+    [BROKEN, UNAVAILABLE, in_stream({"error": {"message": "out of order", "code": 500}}), broken_off(0, b": hi\n\n")],
+    ids=["500", "503", "error event", "broken off"],
+)
+async def test_a_replica_that_serves_nobody_counts_as_down_until_it_recovers(tmp_path, script):
+    async with site(tmp_path, 2, **OFTEN) as own:
+        view = own.node.runner.view
+        first_asked = []
+
+        def break_first(engine):
+            def answer(request, response):
+                first_asked.append(engine)
+                return (script if first_asked[0] is engine else own.answer)(request, response)
+
+            return answer
+
+        for engine in own.engines:
+            engine.script = break_first(engine)
+        assert await ask(own, stream=True) == (200, None)
+        broken = own.engines.index(first_asked[0])
+        await until(lambda: view.is_down([broken]))
+        assert not view.is_down([1 - broken])
+        first_asked[0].script = own.answer
+        await until(lambda: not view.is_down([broken]))
+
+
+async def test_the_only_engine_gets_requests_although_it_fails_its_canaries(tmp_path):
+    async with site(tmp_path, **NEVER) as own:
+        await ask(own)
+        own.engines[0].script = BROKEN
+        await ask(own)
+        await own.node.engines.poll()
+        own.node.fleet.look()
+        assert own.node.engines.first.canaries.is_broken and not own.node.runner.view.is_down()
+
+
+@pytest.mark.parametrize(("waited_s", "is_broken"), [(1000.0, True), (1.0, False)])
+async def test_a_slow_canary_counts_only_after_a_request_has_timed_out(tmp_path, waited_s, is_broken):
+    async with site(tmp_path, **NEVER) as own:
+        monitor = own.node.engines.first
+        await ask(own)
+        monitor.doubt(Attempt(failure=Failure.ERROR, failed_s=waited_s))
+        await monitor.canaries.send(lambda *_: asyncio.Event().wait(), 0.01, has_key=False, is_idle=True)
+        assert monitor.canaries.is_broken == is_broken
