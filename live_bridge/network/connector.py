@@ -249,6 +249,7 @@ class NetworkConnector:
             node, peer_client, self.wallet, parts.models, (self.network or parts).address, seller, self._clearing
         )
         self.membership.cost_per_hour = lambda: parts.fleet.cost_per_hour
+        self.membership.failing_sellers = parts.delegation_client.refusals.failing
         self.judge_server = JudgeServer(node, self.delegation_server, parts.engine_client, parts.models)
         self.duel_coordinator = DuelCoordinator(
             node, parts.delegation_client, peer_client, self.wallet, parts.delegation_client.buyer

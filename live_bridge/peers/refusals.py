@@ -17,6 +17,7 @@ from live_bridge.execution.health import Health
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import MAX_FEATURES, features_of
 from live_bridge.execution.retry import MAX_REFUSALS
+from live_bridge.peers.failing_sellers import FailingSellers
 
 SECOND_OPINION_S = 3.0
 """Wall-clock seconds that a request which seems invalid waits, in total, for further peers to accept it."""
@@ -66,8 +67,9 @@ class Search:
 
 
 class Refusals:
-    def __init__(self) -> None:
+    def __init__(self, time_scale: float = 1.0) -> None:
         self.health = Health()
+        self.failing = FailingSellers(time_scale)
         self._limitations: dict[str, deque[_Limitation]] = {}  # by model
         self._searches: WeakKeyDictionary[InFlightRequest, Search] = WeakKeyDictionary()
         self._served_s: dict[str, float] = {}  # by seller
@@ -94,6 +96,7 @@ class Refusals:
         if job.executor not in self._served_s:
             self._served_s = {peer: served_s for peer, served_s in self._served_s.items() if now_s - served_s < BELIEVED_S}
         self._served_s[job.executor] = now_s
+        self.failing.blame(job.attempts, job.facts.model, now_s)
         errors = [one for one in job.attempts if one.peer and one.status and not one.is_request_fault]
         if not errors:
             return
