@@ -84,6 +84,7 @@ class RequestRecord:
     latency_s: float | None = None
     is_slow: bool = False  # it has missed its TTFT or TPOT objective
     is_handed_over: bool = False  # the default provider had set the levels of its own engine
+    names_model: bool = False  # otherwise `model` is only the name under which it is counted
 
     @property
     def last(self) -> Decision:

@@ -64,7 +64,7 @@ from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.user_quote import register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
-from live_bridge.trade.live_statement import LiveStatement
+from live_bridge.trade.live_statement import LiveStatement, read_folder
 from live_bridge.trade.rate_follower import RateFollower
 from live_bridge.trade.statement import read_remote, read_store
 from wwwserve.conf import ConfigError
@@ -210,6 +210,7 @@ class Node:
         self._deployment = deployment
         settings, terms, quote = deployment.settings, deployment.terms, deployment.policy.quote
         report = self.node_status.deployment = deployment.report()
+        self.node_status.lone_warning = deployment.lone_warning
         self.node_status.make_or_buy = make_or_buy_reports(settings, terms)
         policy, reserve = report["policy_version"], report["reserve_version"]
         self.runner.dispatch(PolicyLoaded(policy, reserve, settings.decision_interval_s, starts_engines=is_new_policy))
@@ -227,7 +228,8 @@ class Node:
         self.metrics.target_attainment = settings.capacity.target
         for warning in deployment.warnings:
             LOG.warning("policy: %s", warning)
-            self.history.event(warning)
+            if warning != deployment.lone_warning:  # an event would stay after a peer has joined
+                self.history.event(warning)
 
     def _build_context(self) -> NodeContext:
         settings, terms = self.settings, self.runner.terms
@@ -309,6 +311,7 @@ class Node:
         self._accountant = Accountant(node, self.fleet, self.delegation_client.buyer)
         self._cleanup.push_async_callback(self._accountant.save)
         self.node_status.show_trade(self._accountant.report)
+        self.node_status.show_total_cost(self._accountant.total_cost)
         self.completions = CompletionsHandler(node, self.engine_client, self.delegation_client, self.models)
         self.completions.sizer.load(self._data_dir, self.identity)
         self._cleanup.push_async_callback(self.completions.close)
@@ -596,15 +599,23 @@ class Node:
         self.connector.save_peers()
 
     async def _update_statement(self) -> None:
-        if not (self.dashboard.is_watched and self.connector.future_wallet.done()) or is_pool(self.runner.config.terms):
+        has_journal = self.connector.future_wallet.done() or self._is_former_member()
+        if not (self.dashboard.is_watched and has_journal) or is_pool(self.runner.config.terms):
             self.node_status.statement = None
             return
-        self._statement = self._statement or LiveStatement(self.identity.id, self.genesis, self._books, self._read_journal)
+        self._statement = self._statement or LiveStatement(self.identity.id, None, self._books, self._read_journal)
         if self._statement.is_due or self.node_status.statement is None:
             await self._accountant.save()
             self.node_status.statement = await self._statement.figures(self.fleet.credits_per_unit)
 
+    def _is_former_member(self) -> bool:
+        """Whether only its data folder still has the ledger of its network."""
+        is_out = self.connector.network is None if self.connector.future_wallet.done() else bool(self.node_status.alone_reason)
+        return self.settings.is_invite_only and is_out
+
     async def _read_journal(self) -> tuple[Pages, View]:
+        if self._is_former_member():
+            return await read_folder(self._data_dir)
         network, ledger = self.connector.network, self.wallet.ledger
         if network and network.credit:
             return await network.credit.journal()
@@ -612,7 +623,7 @@ class Node:
             return await read_store(ledger.store)
         if self.ledger and self.ledger.url:
             return await read_remote(self.client, self.ledger.url, self.genesis)
-        raise ConnectionError("this node has left its network")
+        raise ConnectionError("this node has no ledger")
 
     async def _compress_logs(self) -> None:
         await asyncio.sleep(COMPRESS_S)  # a node that has just started has more urgent work

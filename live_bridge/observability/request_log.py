@@ -38,9 +38,10 @@ class RequestLog:
     def begin(self, job: InFlightRequest, request: Request, model: str, key_name: str = "") -> None:
         facts = job.facts
         self._key_names[job.id] = key_name
-        self._runner.recorder.open[job.id] = RequestRecord(
+        record = self._runner.recorder.open[job.id] = RequestRecord(
             job.id, _client_id(request), job.path, job.arrived_s, model, facts.tier, job.expected_prompt, facts.forecast
         )
+        record.names_model = facts.model == model
 
     def close(self, outcome: RequestOutcome) -> RequestRecord:
         """Keep the record of a request that has ended, and return it."""
@@ -67,6 +68,7 @@ class RequestLog:
         record.add(Decision(arrived_s, outcome.unscheduled))
         if outcome.job:
             record.model = outcome.model
+            record.names_model = outcome.job.facts.model == outcome.model
             record.tier = outcome.tier
             record.update(outcome.job)
         return record
@@ -111,6 +113,7 @@ class RequestLog:
             "client_id": record.client_id.decode(errors="replace") or None,
             "path": record.path,
             "model": record.model or None,
+            "names_model": record.names_model,
             "tier": None if record.tier is None else TIER_NAMES[record.tier],
             "arrived_s": record.arrived_s,
             "outcome": record.outcome,

@@ -66,6 +66,7 @@ class Accountant:
         self._saved_tokens = 0
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
         self._unsaved_costs = EngineCosts()
+        self._saved_cost = {"spent": 0.0, "always_on": 0.0}  # the part of the fleet's cost that the books have
         self._unused: set[str] = set()
         self._forecast: OutageForecast | None = None
         if not is_pool(node.runner.config.terms):
@@ -112,8 +113,18 @@ class Accountant:
             self._saved_tokens += tokens
             self._unsaved.clear()
             self._unsaved_costs = EngineCosts()
+        cost = self._fleet.cost
+        spent, always_on = (cost[key] - saved for key, saved in self._saved_cost.items())
+        if always_on and self._books.add_engine_bill(spent, always_on, is_dry_run=cost["dry_run"]):
+            self._saved_cost = {key: cost[key] for key in self._saved_cost}
         is_member = self._node.runner.view.is_member
         self._books.record_names((record.id, record.name) for record in self._node.directory.records() if is_member(record.id))
+
+    def total_cost(self) -> dict[str, float]:
+        """Return the fleet's `spent` and `always_on` over all runs of the node. Dry runs have sums of their own."""
+        cost = self._fleet.cost
+        booked = self._books.engine_bill(is_dry_run=cost["dry_run"])
+        return {key: total + cost[key] - saved for (key, saved), total in zip(self._saved_cost.items(), booked, strict=True)}
 
     async def use(self, since: str, until: str) -> Use:
         await self.save()

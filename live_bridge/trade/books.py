@@ -47,6 +47,7 @@ CREATE TABLE IF NOT EXISTS free_trades (
 CREATE TABLE IF NOT EXISTS spending (day TEXT PRIMARY KEY, micro INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMARY KEY (day, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS engine_costs (day TEXT PRIMARY KEY, credits REAL, actual REAL, always_on REAL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS engine_bills (is_dry_run INTEGER PRIMARY KEY, spent REAL, always_on REAL);
 CREATE TABLE IF NOT EXISTS own_use (day TEXT PRIMARY KEY, output INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS net_spending (hour INTEGER PRIMARY KEY, credits REAL);
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
@@ -69,6 +70,10 @@ _ADD_GPU_COST = "INSERT INTO gpu_costs VALUES (?, ?, ?) ON CONFLICT (day, model)
 _ADD_ENGINE_COSTS = """
 INSERT INTO engine_costs VALUES (?, ?, ?, ?) ON CONFLICT (day) DO UPDATE SET
 credits = credits + excluded.credits, actual = actual + excluded.actual, always_on = always_on + excluded.always_on
+"""
+_ADD_ENGINE_BILL = """
+INSERT INTO engine_bills VALUES (?, ?, ?) ON CONFLICT (is_dry_run) DO UPDATE SET
+spent = spent + excluded.spent, always_on = always_on + excluded.always_on
 """
 _DAYS_WITH_COSTS = "SELECT day FROM gpu_costs UNION SELECT day FROM engine_costs"
 _ADD_OWN_USE = f"""
@@ -405,6 +410,15 @@ class Books:
     def engine_costs(self, since: str, until: str) -> EngineCosts:
         sql = "SELECT total(credits), total(actual), total(always_on) FROM engine_costs WHERE day BETWEEN ? AND ?"
         return EngineCosts(*self._read(sql, (since, until))[0])
+
+    def add_engine_bill(self, spent: float, always_on: float, *, is_dry_run: bool) -> bool:
+        """Unlike `engine_costs`, this counts every release as a saving, whether or not a peer replaces the engine."""
+        return self._write((_ADD_ENGINE_BILL, (is_dry_run, spent, always_on)))
+
+    def engine_bill(self, *, is_dry_run: bool) -> tuple[float, float]:
+        """Return the sums of `spent` and `always_on`."""
+        [sums] = self._read("SELECT total(spent), total(always_on) FROM engine_bills WHERE is_dry_run = ?", (is_dry_run,))
+        return sums[0], sums[1]
 
     def own_use(self, since: str, until: str) -> int | None:
         """Return the output tokens of the node's own users; None if it has run in the period without counting them."""

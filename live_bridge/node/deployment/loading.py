@@ -36,6 +36,7 @@ class Deployment:
     sources: dict[Path, bytes]  # the operator's code, as it was loaded
     reserve: ReserveModel | None = None  # the weights that `reserve_version` names
     standby: Standby | None = None  # None = the policy never hands over
+    lone_warning: str = ""  # true while no peer is there; it is among `warnings` if the settings expect none
     tls_digests: dict[str, bytes] = field(default_factory=dict)  # of the files that only a start loads, by full key
 
     @property
@@ -82,11 +83,15 @@ def load_deployment(settings: NodePlan, seed: int) -> Deployment:
     if is_asked_for and (obstacle := _why_never_handed_over(policy, settings, terms)):
         warnings.append(f"{policy.name} never hands over outside its training, since {obstacle}")
     standby = standby_for(policy, terms) if settings.capacity.as_trained and settings.reserve_target else None
-    if standby and (reason := why_outside_alone(card_of(policy.policy))) and _is_alone(settings):
-        warnings.append(
+    lone_warning = ""
+    has_one_engine = len(settings.per_engine()) <= 1  # own engines are each other's peers
+    if standby and has_one_engine and (reason := why_outside_alone(card_of(policy.policy))):
+        lone_warning = (
             f"unless a peer joins, {policy.name} hands over to the default provider for good after about 8 minutes of traffic: "
             f"{reason}; join a network, or try it among peers with `live_bridge up`"
         )
+        if _is_alone(settings):
+            warnings.append(lone_warning)
     return Deployment(
         settings=settings,
         terms=terms,
@@ -98,6 +103,7 @@ def load_deployment(settings: NodePlan, seed: int) -> Deployment:
         sources=read_sources(),
         reserve=reserve,
         standby=standby,
+        lone_warning=lone_warning,
         tls_digests=_tls_digests(settings),
     )
 
@@ -112,9 +118,7 @@ def _tls_digests(settings: NodePlan) -> dict[str, bytes]:
 
 
 def _is_alone(settings: NodePlan) -> bool:
-    """Whether the node joins nobody, has met nobody, and is not set up for others to join. Own engines are each other's peers."""
-    if len(settings.per_engine()) > 1:
-        return False
+    """Whether the node joins nobody, has met nobody, and is not set up for others to join."""
     is_prepared = settings.peers.allowed_networks != defaults()["peers"]["allowed_networks"]
     return settings.is_closed_to_peers or not (settings.expects_peers or is_prepared or load_known_peers(Path(settings.data_dir)))
 
