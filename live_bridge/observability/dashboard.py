@@ -3,7 +3,9 @@
 import asyncio
 import base64
 import hashlib
+import math
 import re
+import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from importlib import resources
@@ -71,6 +73,7 @@ class DashboardStream:
         self._latest: bytes | None = None
         self._unwatched: Callable[[], dict[str, Any]] | None = None  # makes the snapshot for the next browser
         self._serial = 0
+        self._polled_s = -math.inf
         self._closed = False
         self.set_labels(has_quotes=False)
         self._page = (resources.files("live_bridge.observability") / "dashboard.html").read_bytes()
@@ -86,7 +89,7 @@ class DashboardStream:
 
     @property
     def is_watched(self) -> bool:
-        return bool(self._viewers)
+        return bool(self._viewers) or time.monotonic() < self._polled_s + SILENCE_S
 
     def set_labels(self, *, has_quotes: bool, may_release: bool = False, markups: Sequence[float] = PRICE_LEVELS) -> None:
         labels = label_tables(has_quotes=has_quotes, may_release=may_release, markups=markups)
@@ -105,27 +108,31 @@ class DashboardStream:
     def publish_if_watched(self, snapshot: Callable[[], dict[str, Any]]) -> None:
         """Make and publish a snapshot, or leave that until a browser comes: its cost grows with the network."""
         self._unwatched = snapshot
-        if self._viewers:
+        if self.is_watched:
             self.publish(snapshot())
 
     async def handle(self, request: Request, response: Response) -> None:
-        """Handle GET and HEAD for EVENTS_PATH and PAGE_PATH."""
+        """Handle GET and HEAD for EVENTS_PATH and PAGE_PATH. With the query `once`, the events end after the latest snapshot."""
         if request.path == EVENTS_PATH and request.method == "HEAD":
             response.send(200, EVENT_HEADERS, b"")
         elif request.path == EVENTS_PATH:
-            await self._stream(response)
+            await self._stream(response, is_poll=request.query == "once")
         elif request.header(b"if-none-match") == self._tag:
             response.send(304, self._page_headers, b"")
         else:
             response.send(200, self._page_headers, self._page)
 
-    async def _stream(self, response: Response) -> None:
-        if self._closed or len(self._viewers) >= MAX_VIEWERS:
+    async def _stream(self, response: Response, *, is_poll: bool) -> None:
+        if self._closed or (len(self._viewers) >= MAX_VIEWERS and not is_poll):
             why = "this node is stopping" if self._closed else f"{MAX_VIEWERS} browsers watch already"
             send_error(response, 503, why, "busy", [(b"retry-after", b"5")])
             return
-        if self._unwatched is not None and not self._viewers:
+        if self._unwatched is not None and not self.is_watched:
             self.publish(self._unwatched())
+        if is_poll:
+            self._polled_s = time.monotonic()
+            response.send(200, EVENT_HEADERS, self._words + (self._latest or b""))
+            return
         viewer = _Viewer()
         if self._latest is not None:
             viewer.offer(self._latest)

@@ -22,9 +22,10 @@ from live_bridge.observability.labels import explain_observation, label_tables
 from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.tools.cluster.local_cluster import reserve_ports
 from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
+from tests.live_bridge.engine.helpers import RELEASES, node_with, reach, switched
 from tests.live_bridge.network.helpers import run_command
 from tests.live_bridge.network.owners import owners
-from tests.live_bridge.real_nodes import Engine, running_nodes, settled, stream
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, calm, running_nodes, settled, silent, stream
 from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, ROOT, WIDTH, chromium, take, until
 from tests.live_bridge.vllm.coding_agents import LOOPBACK_ONLY
 from wwwserve.market.observation import OBSERVATION_SIZE
@@ -151,9 +152,9 @@ def test_tiles_say_what_the_snapshot_says(browser):
             ["GPUs running", "2 or more", "1 of 2 here, at 1 of 1 peers", "the market, now"],
             ["Requests in time", "75%", "30 of 40, 2 failed", f"this node\u2019s users, {since}"],
             [
-                "Balance of trade",
+                "Saved by trade",
                 "+1,204.50",
-                "outlay 95.50\nalone 1,300.00",
+                "outlay 95.50\nalone 1,300.00 (the cost on own GPUs, without peers)",
                 "this node\u2019s statement, all days, in your currency",
             ],
             ["Median latency", "3.2 s", "p95 48 s\nmean 9.5 s", "this node\u2019s users, last 5 min"],
@@ -399,7 +400,7 @@ def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
         await until(page, "document.querySelector('.pill.alarm')?.textContent === 'credit is low'")
         feed.publish(small(me={**small()["me"], "credit": {"line": 500, "owed": -300, "days_left": 2.5, "warn_days": 7}}))
         await until(page, "document.querySelector('.pill.alarm')?.textContent === 'credit runs out in 2.5 days'")
-        assert "owes 300" in await page.inner_text("#credit")
+        assert "500 credits · this node owes 300 credits" in await page.inner_text("#credit")
 
     look(browser, scene, small(decisions=[failed], me={**small()["me"], "controller": "paper"}))
 
@@ -828,6 +829,8 @@ def test_a_seller_sees_its_price_and_margin_and_no_duels_where_there_are_none(br
 
     async def scene(page, feed, address):
         assert [await page.inner_text(f'[data-curve="{curve}"] b') for curve in ("price", "margin")] == ["250", "-3"]
+        for curve in ("price", "margin", "wealth"):
+            assert "credits" in await page.inner_text(f'[data-curve="{curve}"] h2')
         assert "Requests sold92 bought" in await page.text_content("#tiles")
         assert "duel" not in (await page.inner_text("main")).lower()
 
@@ -977,15 +980,107 @@ def test_a_phone_shows_a_requests_outcome_without_scrolling_sideways(browser):
 def test_an_explanation_names_the_peers_that_were_no_candidates(browser):
     ann, ben = small()["nodes"]
     peers = {"cas": {"models": ["other"]}, "dan": {"models": ["m"]}, "eve": {"models": ["other"], "status": "gone"}}
+    peers["fay"] = {"models": ["m"], "released": True, "usage": 0.0}
     nodes = [ann, ben, *(ben | {"id": name, "name": name} | more for name, more in peers.items())]
 
     async def scene(page, feed, _):
         await page.click("#requests button")
         text = await page.inner_text("#why")
         assert "not asked, and lack m: cas." in text
-        assert "not asked: dan." in text
+        assert "not asked: dan, fay (now: its GPU is off)." in text
 
-    look(browser, scene, small(nodes=nodes, requests=[REQUEST | {"model": "m"}]))
+    look(browser, scene, small(nodes=nodes, requests=[REQUEST | {"model": "m", "names_model": True}]))
+
+
+FOCUSED_ROW = "document.activeElement.closest('#requests tr')?.dataset.key"
+IS_FOCUS_COVERED = """(() => {
+  const {x, y} = document.activeElement.getBoundingClientRect();
+  return !document.activeElement.contains(document.elementFromPoint(x + 2, y + 2));
+})()"""
+
+
+def test_the_focus_returns_to_its_request_and_stays_clear_of_the_header(browser):
+    def snapshot(prefix):
+        return small(requests=[REQUEST | {"id": f"{prefix}{number}"} for number in range(20)])
+
+    async def scene(page, feed, _):
+        await page.locator("#requests button").last.focus()
+        await page.keyboard.press("Enter")
+        await show(page, snapshot("new"))
+        await page.keyboard.press("Escape")
+        for number in range(19, 0, -1):
+            assert await page.evaluate(f"[{FOCUSED_ROW}, {IS_FOCUS_COVERED}]") == [f"old{number}", False]
+            await page.keyboard.press("Shift+Tab")
+
+        await page.click("[data-key=old3] button")  # after a click the list goes on, and keeps only that row
+        await page.keyboard.press("Escape")
+        await show(page, snapshot("new"))
+        assert await page.evaluate(f"[{FOCUSED_ROW}, listed.length]") == ["old3", 21]
+
+    look(browser, scene, snapshot("old"))
+
+
+OVERPRINTED = """[...document.querySelectorAll(".chart")].filter((chart) => {
+  const boxes = [...chart.querySelectorAll("h2, b, text, span")].map((one) => one.getBoundingClientRect());
+  const meet = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;
+  return boxes.some((a, k) => a.right > chart.getBoundingClientRect().right || boxes.slice(0, k).some((b) => meet(a, b)));
+}).map((chart) => chart.textContent)"""
+TOO_SMALL = """[...document.querySelectorAll("button:not(.strip *), summary")].filter((one) => {
+  const {width, height} = one.getBoundingClientRect();
+  return width && Math.min(width, height) < (one.closest("td, details") ? 24 : 44);
+}).map((one) => one.textContent)"""
+
+
+def test_a_phone_shows_further_columns_whole_captions_and_buttons_for_a_finger(browser):
+    snapshot = lived(6).snapshot() | {"requests": [REQUEST]}
+    snapshot["series"]["wealth"] = [123_456.0 + number for number, _ in enumerate(snapshot["series"]["t"])]
+    hint = "getComputedStyle($('nodes').parentElement, '::before').content"
+
+    async def scene(page, feed, _):
+        await page.click("#requests button")
+        for width in (390, 360, 320):
+            await page.set_viewport_size({"width": width, "height": 700})
+            await until(page, f"""{hint} === '"more columns →"'""")
+            assert await page.evaluate(f"[{OVERPRINTED}, {TOO_SMALL}]") == [[], []]
+        await page.evaluate("$('nodes').parentElement.scrollLeft = 9999")
+        await until(page, f"""{hint} === '"← more columns"'""")
+        await page.set_viewport_size({"width": 1920, "height": 1080})
+        await until(page, f"{hint} === 'none'")
+
+    look(browser, scene, snapshot)
+
+
+@pytest.mark.long
+def test_more_tabs_than_the_browser_has_connections_stay_live_and_can_search(browser):
+    runner, program = browser
+    feed = DashboardStream()
+
+    async def handle(request, response):
+        if request.path == "/requests":
+            response.send(200, [], json.dumps({"requests": [REQUEST]}).encode())
+        else:
+            await feed.handle(request, response)
+
+    async def scene():
+        feed.publish(small())
+        with closing(HttpServer(handle)) as server:
+            address = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}/"
+            async with await program.new_context(reduced_motion="reduce") as context:
+                for _ in range(7):
+                    page = await context.new_page()
+                    await page.goto(address, timeout=1000 * PATIENCE_S)
+                    await until(page, READY)
+                await page.fill("#find", "r1")
+                await page.keyboard.press("Enter")
+                await until(page, "$('recent-note').textContent === '1 with this id'")
+                await page.close()  # the one with the stream
+                feed.disconnect()
+                feed.publish_if_watched(lambda: small(attainment=0.5))
+                for page in context.pages:
+                    await until(page, "$('news').dataset.state === 'live' && document.title.includes('50%')")
+                assert feed.is_watched
+
+    runner.run(scene())
 
 
 def test_cards_show_no_zero_and_blame_no_ledger_while_the_statement_is_read(browser):
@@ -997,7 +1092,7 @@ def test_cards_show_no_zero_and_blame_no_ledger_while_the_statement_is_read(brow
         for nodes in (small()["nodes"], small()["nodes"][:1]):  # after a restart, the peers may be gone
             await show(page, small(me=me, nodes=nodes))
             text = await page.text_content("#tiles")
-            assert "Balance of trade\u2013reading the statement" in text and "Requests sold\u2013reading the statement" in text
+            assert "Saved by trade\u2013reading the statement" in text and "Requests sold\u2013reading the statement" in text
             await show(page, small(me=me | {"statement": statement}, nodes=nodes))
             assert "Requests sold123 bought" in await page.text_content("#tiles")
         await show(page, small(me=me | {"ledger": {"is_away": True}}))
@@ -1130,7 +1225,21 @@ def test_a_users_key_shows_only_its_usage_and_can_be_changed(browser, tmp_path):
             write_keys()
             await until(page, "usage?.key === 'ann'")
             assert await page.is_hidden("main")
+            assert "bob" not in await page.content()
             await sign_out(page)
+
+            await enter_key(page, "root")
+            await page.click("#requests tr:has-text('of-bob') button", timeout=1000 * PATIENCE_S)
+            await page.fill("#find", "of-bob")
+            for removed, entered in ("root", "bob"), ("bob", "ann"):
+                del users[removed]
+                write_keys()
+                await until(page, "(again_ms &&= 1, !$('login').hidden)")
+                await enter_key(page, entered)
+                await until(page, f"usage?.key === '{entered}'")
+                private = await page.evaluate("document.body.outerHTML + $('find').value + JSON.stringify([listed, ...shown])")
+                assert "of-bob" not in private and str(engine.port) not in private
+            assert "bob" not in private
 
     write_keys()
     runner.run(scene())
@@ -1143,7 +1252,8 @@ def test_the_card_shows_the_statements_balance_and_counts_also_after_a_restart(b
 
     async def check(nodes, at, balance, counts):
         async with page_at(program, nodes.urls[at]) as page:
-            await until(page, f"$('tiles').textContent.includes('Balance of trade{balance}outlay')")
+            label = "Saved by trade: a loss" if balance.startswith("-") else "Saved by trade"
+            await until(page, f"$('tiles').textContent.includes('{label}{balance}outlay')")
             assert f"Requests sold{counts}" in await page.text_content("#tiles")
         assert (
             re.search(r"balance against that +(\S+)", await run_command(capsys, "statement", "--data-dir", nodes.data_dirs[at]))[1]
@@ -1168,6 +1278,88 @@ def test_the_card_shows_the_statements_balance_and_counts_also_after_a_restart(b
                 await nodes.tell(0, signal.SIGKILL)
             await nodes.revive(1)
             await check(nodes, 1, "-9.00", "01 bought")
+            if is_invite_only:
+                await nodes.revive(0)
+                await run_command(capsys, "members", "leave", "--data-dir", nodes.data_dirs[1])
+                await check(nodes, 1, "-9.00", "01 bought")
+                await nodes.tell(1, signal.SIGTERM)
+                await nodes.revive(1)
+                await check(nodes, 1, "-9.00", "01 bought")
+
+    runner.run(scene())
+
+
+@pytest.mark.long
+def test_a_lone_node_says_why_its_engine_runs_and_keeps_its_savings_after_a_restart(browser, tmp_path):
+    runner, program = browser
+    saved = "+$('tiles').lastChild.querySelector('.value').textContent.replaceAll(',', '')"
+
+    async def scene():
+        async with (
+            switched(tmp_path, "cheap") as (cheap, one),
+            switched(tmp_path, "costly") as (_, other),
+            node_with(tmp_path, [one, other | {"cost_per_hour": 3600}], RELEASES, capacity={"all_on_s": 0}) as nodes,
+        ):
+            await reach(nodes, cheap="serving", costly="released")
+            async with page_at(program, nodes.urls[0]) as page:
+                await until(page, "/cheap runs: the node keeps a minimum.*min_running/.test($('engine-reasons').textContent)")
+                for _ in range(163):
+                    await nodes.ask()
+                cheap.script = silent
+                asking = asyncio.create_task(nodes.ask(max_tokens=4000))
+                await until(page, "/cheap runs: running answers.*longer than forecast/.test($('engine-reasons').textContent)")
+                asking.cancel()
+                await until(page, f"{saved} > 5")
+                before = await page.evaluate(saved)
+            await nodes.tell(0, signal.SIGTERM)
+            await nodes.revive(0)
+            async with page_at(program, nodes.urls[0]) as page:
+                await until(page, READY)
+                this_run = await page.evaluate("now.me.cost.always_on - now.me.cost.spent")
+                assert "Money saved" in await page.inner_text("#tiles")
+                assert await page.evaluate(saved) - this_run > before - 1
+
+    runner.run(scene())
+
+
+@pytest.mark.long
+def test_the_warning_of_a_lone_policy_is_shown_only_while_no_peer_is_there(browser, tmp_path):
+    runner, program = browser
+    is_warned = "document.querySelector('main').textContent.includes('unless a peer joins')"
+
+    async def scene():
+        async with owners(tmp_path) as nodes:
+            await nodes.start(0, market=nodes.market, policy="ppo_waves")
+            async with page_at(program, nodes.urls[0]) as page:
+                await until(page, is_warned)
+                await nodes.start(2, market=nodes.market, join=nodes.urls[:1])
+                await until(page, f"!{is_warned}")
+                await nodes.tell(2, signal.SIGTERM)
+                await until(page, is_warned)
+
+    runner.run(scene())
+
+
+@pytest.mark.long
+def test_no_peer_lacks_the_model_of_a_request_that_names_none(browser, tmp_path):
+    runner, program = browser
+
+    async def scene():
+        async with (
+            Engine() as mine,
+            Engine() as theirs,
+            Engine(model="other") as third,
+            running_nodes(tmp_path, [mine, theirs, third], policy=[ALWAYS, NEVER, NEVER], **calm()) as nodes,
+            page_at(program, nodes.urls[0]) as page,
+        ):
+            await command(nodes.data_dirs[2], "pause", None)
+            await until(page, "now?.nodes.some(is_off)")
+            for number, (body, text) in enumerate([({}, "n2 (now: its GPU is off)"), ({"model": "stub"}, "lack stub: n2.")]):
+                await nodes.ask(headers=[(b"x-request-id", b"r%d" % number)], **body)
+                await page.fill("#find", f"r{number}")
+                await page.keyboard.press("Enter")
+                await until(page, f"opened?.client_id === 'r{number}'")
+                assert text in await page.inner_text("#why")
 
     runner.run(scene())
 
