@@ -28,6 +28,8 @@ LOG = logging.getLogger(__name__)
 LOOK_S = 0.5
 REPORT_S = 5.0
 GRACE_S = 15.0
+SHUTDOWN_TIMEOUT_S = 120
+"""Without one, a vLLM that gets SIGTERM ends its answers with status 200, and some look complete. GRACE_S still holds."""
 TAIL_LINES = 12
 CLI_MODULE = "vllm.entrypoints.cli.main"
 """The command `vllm`. Only its `serve` selects the Rust front end, which some models need."""
@@ -221,12 +223,14 @@ def _version_output(program: str) -> bytes:
 def launch_args(engine: EngineSettings) -> list[str]:
     """Return the command of an engine that is the node's child process; errors as in `command`."""
     scheduling = _required("--scheduling-policy", "priority", engine.launch_args) if engine.priority_scheduling else []
-    args = [*scheduling, *map(str, engine.launch_args)]
+    drains = ["--shutdown-timeout", str(SHUTDOWN_TIMEOUT_S)]
+    args = with_defaults(drains, [*scheduling, *map(str, engine.launch_args)])
     if engine.kind == "paced":
         pace = Pace(engine_profile(engine), engine.paced_slowdown, engine.paced_noise)
         return paced_command(engine.python, pace, engine.url, args)
     if engine.launch_model is None:
-        return [*map(str, engine.launch_command)]
+        args = [*map(str, engine.launch_command)]
+        return [*args, *drains] if runs_vllm_directly(args) and not option_text(args, drains[0]) else args
     return command(engine.python, engine.launch_model, engine.url, args)
 
 

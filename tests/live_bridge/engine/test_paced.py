@@ -9,7 +9,8 @@ import pytest
 
 from live_bridge.config import load_profile
 from live_bridge.engine.paced.pace import Chunk, Pace, StepClock, lag_warning, step_s
-from live_bridge.engine.process import LaunchError, check_paced, launch_args
+from live_bridge.engine.process import CLI_MODULE, LaunchError, check_paced, launch_args
+from live_bridge.engine.vllm_args import option_text
 from live_bridge.node.deployment.setup import node_settings
 from wwwserve.conf import ConfigError
 from wwwserve.errors import warn_once
@@ -49,6 +50,21 @@ def test_the_settings_reach_the_engine() -> None:
 
 def launched(**engine: Any) -> list[str]:
     return launch_args(node_settings(None, {"engine": {"python": sys.executable} | engine}).engine)
+
+
+@pytest.mark.parametrize(
+    ("engine", "timeout"),
+    [
+        ({"launch_model": "m"}, "120"),
+        ({"kind": "paced"}, "120"),
+        ({"launch_command": [sys.executable, "-m", CLI_MODULE, "serve", "m"]}, "120"),
+        ({"launch_model": "m", "launch_args": ["--shutdown-timeout=5"]}, "5"),
+        ({"launch_command": [sys.executable, "-m", CLI_MODULE, "--shutdown-timeout", "0"]}, "0"),
+        ({"launch_command": [sys.executable, "-m", "sglang.launch_server"]}, ""),
+    ],
+)
+def test_a_launched_vllm_finishes_its_answers_before_it_stops(engine, timeout) -> None:
+    assert option_text(launched(**engine), "--shutdown-timeout") == timeout
 
 
 @pytest.mark.parametrize(("args", "warns"), [(["--host=0.0.0.0"], True), (["--port=8000"], False)])
