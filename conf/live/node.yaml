@@ -86,6 +86,7 @@ trade:
   max_uncleared: null                         # credits that one buyer may owe this node by voucher, beyond which it needs an escrow; 0 = escrows only; null = a fifth of that buyer's line
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed, which you must set by name to serve other hosts
+  share_prefix_cache: false                   # true = all keys share the prefix cache, as for one system prompt, and can confirm guesses at each other's prompts
   default_max_tokens: 1024                    # limit that fixed prices and API keys assume for a request that states none; it caps no answer or forecast
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
   max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never

@@ -26,11 +26,14 @@ LONGEST_RETRY_S = 120
 """OpenAI's client gives up when it shall wait longer."""
 LONGEST_KEY = 512
 MOST_PER_MINUTE, MOST_TOKENS_PER_MINUTE = 1_000_000, 1_000_000_000
+MAX_BUDGET = 10**15
 NAME = re.compile(r"[A-Za-z0-9._@+-]{1,64}")
 DIGEST = re.compile(r"[0-9a-f]{64}")
 REVOKED = "revoked"
 OPERATOR = "operator"
 NEVER = "-"
+_COUNTED = "per_minute", "daily_tokens", "monthly_tokens"
+"""The limits of a key that are plain numbers."""
 
 
 class ApiKeysError(ValueError):
@@ -48,6 +51,12 @@ class ApiKey(NamedTuple):
     tokens: TokenBucket | None = None  # None = unlimited
     tier: int | None = None  # service tier of requests that name none; None = that of the node
     is_operator: bool = False  # it also reads what concerns other users, the engines and the ledger
+    daily_tokens: int = 0  # its budget; 0 = none
+    monthly_tokens: int = 0
+
+    @property
+    def has_budget(self) -> bool:
+        return bool(self.daily_tokens or self.monthly_tokens)
 
     @property
     def tokens_per_minute(self) -> int:
@@ -192,6 +201,10 @@ class ApiKeys:
             return _denied("key_expired", 403, f"this API key expired after {user.ends.isoformat()}", 0.0)
         return user
 
+    def users(self, name: str | None) -> list[ApiKey]:
+        """Return the valid keys of a name, or of all."""
+        return [key for key in self._users.values() if name in (None, key.name) and key.is_valid_on(today())]
+
     def _lookup_key(self, digest: bytes) -> bytes:
         """Return the lookup key: an HMAC with a random secret, so that lookup times reveal nothing about stored digests."""
         return blake2b(digest, key=self._secret, digest_size=16).digest()
@@ -216,18 +229,18 @@ def with_shared_limits(keys: list[ApiKey]) -> list[ApiKey]:
         if key.is_valid_on(day):
             other = lowest.setdefault(key.name, key)
             if other is not key:
-                per_minute = min(filter(None, (key.per_minute, other.per_minute)), default=0)
+                counts = {name: min(filter(None, (getattr(key, name), getattr(other, name))), default=0) for name in _COUNTED}
                 tokens = min(key, other, key=lambda one: one.tokens_per_minute or math.inf).tokens
-                lowest[key.name] = key._replace(per_minute=per_minute, tokens=tokens)
+                lowest[key.name] = key._replace(tokens=tokens, **counts)
     shared = []
     for key in keys:
         limits = lowest.get(key.name, key)
-        shared.append(key if limits is key else key._replace(per_minute=limits.per_minute, tokens=limits.tokens))
+        shared.append(key if limits is key else key._replace(**{name: getattr(limits, name) for name in ("tokens", *_COUNTED)}))
     return shared
 
 
 def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[ApiKey]:
-    """Parse lines of `SHA-256 name requests-per-minute expiry [tokens-per-minute [service-tier [operator]]]`; # starts a comment.
+    """Parse the lines of a file of keys; # starts a comment.
 
     errors   ApiKeysError that names file and line
     """
@@ -243,12 +256,12 @@ def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[Ap
 
 
 def parse_key(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
-    if len(words) not in {4, 5, 6, 7}:
+    if not 4 <= len(words) <= 9:
         raise ApiKeysError(
             f"{source}: must be SHA-256 of the key, name, requests per minute, expiry (YYYY-MM-DD, - or revoked), "
-            f"and optionally tokens per minute, service tier and the word {OPERATOR}"
+            f"and optionally tokens per minute, service tier, the word {OPERATOR}, tokens per day and tokens per month"
         )
-    digest, name, rate, ends, tokens, tier, role = (*words, NEVER, NEVER, NEVER)[:7]
+    digest, name, rate, ends, tokens, tier, role, daily, monthly = (*words, *[NEVER] * 5)[:9]
     if not DIGEST.fullmatch(digest):
         raise ApiKeysError(f"{source}: must begin with the SHA-256 of the key in 64 lower-case hexadecimal characters")
     if not NAME.fullmatch(name):
@@ -271,6 +284,8 @@ def parse_key(words: list[str], source: str, tiers: Collection[str]) -> ApiKey:
         bucket,
         None if tier == NEVER else TIER_NAMES.index(tier),
         role == OPERATOR,
+        _limit(daily, f"{source}: tokens per day", MAX_BUDGET),
+        _limit(monthly, f"{source}: tokens per month", MAX_BUDGET),
     )
 
 

@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl
 import orjson
 
 from live_bridge.api.auth import ApiKey, retry_after, token_refusal
+from live_bridge.api.budgets import Budgets, max_tokens_of
 from live_bridge.api.client_writer import ClientWriter
 from live_bridge.api.errors import OVERLOADED, ErrorResponses, refuse
 from live_bridge.api.market_loop import Market, MarketLoop
@@ -22,7 +23,8 @@ from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.engine.periodic import Round
 from live_bridge.errors import UserError
 from live_bridge.execution.assignment import Failed, Rejected
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, REJECTED, SUCCESS
+from live_bridge.execution.cache_salt import USER, derive_salt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.outcome import RequestOutcome, has_cost_no_work, is_own_fault, is_served
 from live_bridge.execution.request import (
@@ -35,6 +37,7 @@ from live_bridge.execution.request import (
     RequestInfo,
     ask_usage,
     parse_request,
+    read_object,
 )
 from live_bridge.execution.retry import best_error
 from live_bridge.execution.sizes import TEMPLATE_TOKENS, Size
@@ -57,6 +60,8 @@ from wwwserve.market.deadlines import meets_token_objectives
 
 LOG = logging.getLogger(__name__)
 _UNREAD = RequestInfo(0, 0, stream=False, model="", most=0, tier=0)
+_RETRY_HEADERS = {503: [(b"retry-after", b"1")], 429: [NO_RETRY]}
+"""By the status of a BadRequestError; only a budget that is used up has 429."""
 
 
 def _counted_prompt(job: InFlightRequest) -> int:
@@ -115,8 +120,10 @@ class CompletionsHandler:
         self._errors = ErrorResponses(node, delegation_client, models, engine_client.engines)
         self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
         self._settings = node.settings
+        self._secret = node.identity.seed
         self.owners = ResponseOwners(Path(node.settings.data_dir))
         self._usage = UsageStore(Path(node.settings.data_dir), node.status.problems)
+        self.budgets = Budgets(self._usage)
         self._has_refused_unanswered = False
 
     def rounds(self) -> list[tuple[float, Round]]:
@@ -127,11 +134,12 @@ class CompletionsHandler:
         await self._usage.save()
         await self.sizer.save()
 
-    async def send_usage(self, request: Request, response: Response, key_name: str | None) -> None:
-        """Answer GET /usage with the rows of one key, or of all."""
+    async def send_usage(self, request: Request, response: Response, key_name: str | None, users: list[ApiKey]) -> None:
+        """Answer GET /usage with the rows of one key, or of all, and with the budgets of `users`."""
         query = dict(parse_qsl(request.query))
         try:
             found = await self._usage.read(*period_of(query.get("since"), query.get("until"), "query"), key_name)
+            balances = await self.budgets.balances(users)
         except UsageError as error:
             self._status.problems.record("usage_unreadable", str(error), check="disk")
             text = str(error) if key_name is None else "the node cannot read its usage; its operator can run `live_bridge doctor`"
@@ -141,7 +149,7 @@ class CompletionsHandler:
         else:
             self._status.problems.clear("usage_unreadable")
             rows = [dict(zip(("key", "model", *COUNTS), (*names, *counts), strict=True)) for names, counts in sorted(found.items())]
-            response.send(200, JSON, orjson.dumps({"key": key_name, "rows": rows}))
+            response.send(200, JSON, orjson.dumps({"key": key_name, "rows": rows, "budgets": balances}))
 
     def count_refusal(self, key_name: str) -> None:
         """Count a request that the node has refused before it read the model."""
@@ -191,13 +199,11 @@ class CompletionsHandler:
             facts = self._parse(request, user)
             if user and request.path.startswith(RESPONSES) and await self.owners.check(request, user, self.engine_client):
                 facts = facts._replace(needs_store=True)
+            if user and user.has_budget:
+                await self.hold_budget(request, user, facts)
             job = await self._admit(request, response.request_id, facts, user)
         except BadRequestError as error:
-            self._metrics.http_error(error.code)
-            if facts and error.status in (402, 503):
-                self._errors.record_cause(facts, str(error))
-            send_error(response, error.status, str(error), error.code, [(b"retry-after", b"1")] if error.status == 503 else None)
-            self.end_refused(request, response, user, facts, error.status, error.code)
+            self.refuse(request, response, user, facts, error)
             return
         runner, bucket = self._runner, user.tokens if user and job.path not in TOKENIZING else None
         if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):
@@ -222,6 +228,28 @@ class CompletionsHandler:
         finally:
             self._end(self._finish(request, response, job, outcome, user, bucket))
 
+    def refuse(
+        self, request: Request, response: Response, user: ApiKey | None, facts: RequestInfo | None, error: BadRequestError
+    ) -> None:
+        self._metrics.http_error(error.code)
+        if facts and error.status in (402, 503):
+            self._errors.record_cause(facts, str(error))
+        send_error(response, error.status, str(error), error.code, _RETRY_HEADERS.get(error.status))
+        self.end_refused(request, response, user, facts, error.status, error.code)
+
+    async def hold_budget(self, request: Request, user: ApiKey, facts: RequestInfo) -> None:
+        """Wait until the key's budget allows a request. `facts.most` is 0 without a limit. Raises BadRequestError."""
+        if request.path in TOKENIZING:
+            return
+        if facts.needs_store and read_object(request.body).get("background"):
+            raise BadRequestError(400, "background: the node cannot count its tokens, and this API key has a budget; leave it out")
+        contexts = [*self._models.sellers(facts.model).values()]
+        if facts.model in self._models.own or not contexts:
+            contexts.append(self._models.context(facts.model))
+        await self.budgets.hold(user, request, max_tokens_of(request, facts, max(one or math.inf for one in contexts)))
+        if self._status.draining:
+            raise BadRequestError(503, "this node is shutting down", "draining")
+
     # -- who can execute it
 
     async def _admit(self, request: Request, job_id: str, facts: RequestInfo, user: ApiKey | None) -> InFlightRequest:
@@ -234,6 +262,7 @@ class CompletionsHandler:
         peers = await self._providers(facts) if facts.model else []
         is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
         job = InFlightRequest.of(job_id, request, facts, self._runner.clock.now())
+        job.salt = self.salt_of(user, facts)
         job.size = size
         job.expected_prompt = size.prompt
         job.has_limit = size.limit is not None
@@ -246,6 +275,12 @@ class CompletionsHandler:
         asks_for_deadline = facts.names_tier or sheds or (user and user.tier is not None)
         job.is_patient = not asks_for_deadline or facts.tier in self._patient_tiers
         return job
+
+    def salt_of(self, user: ApiKey | None, facts: RequestInfo) -> str:
+        """All keys of a name have the same salt, also after a restart. A client's own salt divides that part further."""
+        if user is None or self._settings.api.share_prefix_cache:
+            return ""
+        return derive_salt(self._secret, USER, user.name, facts.client_salt)
 
     def _may_wait_for_start(self, job: InFlightRequest) -> bool:
         return bool(self._settings.limits.wait_for_start) and not job.only_at and self._runner.view.may_start(job.engines)
@@ -277,7 +312,9 @@ class CompletionsHandler:
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
             body, _ = ask_usage(request.body, facts.usage, "continuous")
             return facts._replace(prompt=parse_request(Request("POST", request.path, "", [], body), 1, facts.tier).prompt)
-        if facts.choices > 1 and not (user and user.tokens):  # asking for usage changes the last event of each choice
+        if facts.choices > 1 and not (
+            user and (user.tokens or user.has_budget)
+        ):  # asking for usage changes the last event of each choice
             return facts._replace(usage=ALL_USAGE)
         return facts
 

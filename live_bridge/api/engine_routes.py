@@ -72,6 +72,12 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
         return
     if handler.refuse_if_draining(response, user) or (user and await _refuse_foreign_ids(handler, request, response, user)):
         return
+    if facts and user and user.has_budget:
+        try:
+            await handler.hold_budget(request, user, handler.parse_with_tier(sent, user, 0))
+        except BadRequestError as error:
+            handler.refuse(request, response, user, facts, error)
+            return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
@@ -84,6 +90,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
     job = InFlightRequest.of(response.request_id, sent, facts or _NO_MODEL, handler.now())
+    job.salt = handler.salt_of(user, job.facts)
     job.engine = engine.index
     job.engines = () if facts else (engine.index,)
     if facts:
@@ -138,7 +145,7 @@ async def _attempt(
     engine = client.engines.engine_of(job)
     attempt = client.engines.begin_attempt(job)
     try:
-        with engine.traffic.in_use(), await client.send(request, engine) as reply:
+        with engine.traffic.in_use(), await client.send(request, job, engine) as reply:
             status, headers = reply.status, passed_out(reply.headers)
             job.engines_id = header_of(headers, b"x-request-id")
             if status >= 400:

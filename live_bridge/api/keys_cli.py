@@ -19,7 +19,8 @@ from wwwserve.atomic_io import replace_file
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.text_encoding import decode
 
-HEAD = ("name", "id", "role", "valid until", "tier", "requests per minute", "tokens per minute")
+HEAD = ("name", "id", "role", "valid until", "tier", "requests per minute", "tokens per minute", "per day", "per month")
+_OPTIONS = "--requests", "--until", "--tokens", "--tier", "--daily-tokens", "--monthly-tokens"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -28,6 +29,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add.add_argument("name", metavar="NAME", help="name of the user, whose keys share their limits and usage")
     add.add_argument("--requests", metavar="N", help="limit per minute (default: as the user's other keys, or none)")
     add.add_argument("--tokens", metavar="N", help="limit per minute (likewise)")
+    add.add_argument("--daily-tokens", metavar="N", help="budget of prompt and output tokens per day (UTC; likewise)")
+    add.add_argument("--monthly-tokens", metavar="N", help="budget of such tokens per calendar month (likewise)")
     add.add_argument("--until", metavar="YYYY-MM-DD", help="last day (UTC), or - for none (likewise)")
     add.add_argument("--tier", metavar="TIER", help="service tier of requests that name none (likewise)")
     add.add_argument("--operator", action="store_true", help="it also reads the dashboard, /status, /metrics and the ledger")
@@ -86,9 +89,8 @@ def _replace(file: Path, content: bytes) -> None:
 
 def _add(file: Path, args: argparse.Namespace, tiers: Collection[str]) -> None:
     key = f"sk-{secrets.token_urlsafe(32)}"
-    given = [args.requests, args.until, args.tokens, args.tier]
-    head = [sha256(key.encode()).hexdigest(), args.name]
-    asked = parse_key([*head, *(NEVER if word is None else word for word in given)], "command line", tiers)
+    given = [args.requests, args.until, args.tokens, args.tier, args.daily_tokens, args.monthly_tokens]
+    asked = parse_key(_words(key, args, [NEVER if word is None else word for word in given]), "command line", tiers)
     file.parent.mkdir(parents=True, exist_ok=True)
     file.open("ab").close()
     with _editing(file) as content:
@@ -96,13 +98,21 @@ def _add(file: Path, args: argparse.Namespace, tiers: Collection[str]) -> None:
         others = with_shared_limits([other for other in keys if other.name == args.name])
         _check_limits(file, args, asked, others)
         terms = [former if word is None else word for word, former in zip(given, _terms_of(others), strict=True)]
-        line = " ".join(head + terms + ([OPERATOR] if args.operator else []))
+        line = " ".join(_words(key, args, terms))
         is_cut = content[-1:] not in {b"", b"\n"}  # an editor has left out the end of the last line
         _append(file, (b"\n" if is_cut else b"") + line.encode() + b"\n")
     sys.stdout.write(f"{key}\n")
-    options = zip(("--requests", "--until", "--tokens", "--tier"), terms, strict=True)
+    options = zip(_OPTIONS, terms, strict=True)
     stated = "".join(f" {option} {word}" for option, word in options if word != NEVER)
     sys.stderr.write(f"{args.name}{stated} is in {file}. A node asks for these keys if it has api.keys_file={file}\n")
+
+
+def _words(key: str, args: argparse.Namespace, terms: list[str]) -> list[str]:
+    """Return a key's line. `terms` has the values of _OPTIONS."""
+    optional = [OPERATOR if args.operator else NEVER, *terms[4:]]
+    while optional[-1:] == [NEVER]:
+        optional.pop()
+    return [sha256(key.encode()).hexdigest(), args.name, *terms[:4], *optional]
 
 
 def _check_limits(file: Path, args: argparse.Namespace, asked: ApiKey, others: list[ApiKey]) -> None:
@@ -112,6 +122,8 @@ def _check_limits(file: Path, args: argparse.Namespace, asked: ApiKey, others: l
     for option, word, wanted, present in (
         ("--requests", args.requests, asked.per_minute, valid.per_minute),
         ("--tokens", args.tokens, asked.tokens_per_minute, valid.tokens_per_minute),
+        ("--daily-tokens", args.daily_tokens, asked.daily_tokens, valid.daily_tokens),
+        ("--monthly-tokens", args.monthly_tokens, asked.monthly_tokens, valid.monthly_tokens),
     ):
         if word is not None and wanted != present:
             raise ApiKeysError(
@@ -121,13 +133,14 @@ def _check_limits(file: Path, args: argparse.Namespace, asked: ApiKey, others: l
 
 
 def _terms_of(keys: list[ApiKey]) -> list[str]:
-    """Return requests, last day, tokens and tier that a user's next key takes over. Without a valid key, it has no last day."""
+    """Return the values of _OPTIONS that a user's next key takes over. Without a valid key, it has no last day."""
     if not keys:
-        return [NEVER] * 4
+        return [NEVER] * len(_OPTIONS)
     valid = [key for key in keys if key.is_valid_on(today())]
     latest = (valid or keys)[-1]
     ends = max((key.ends for key in valid), key=lambda day: day or date.max, default=None)
-    return [str(term or NEVER) for term in (latest.per_minute, ends, latest.tokens_per_minute, _tier(latest))]
+    terms = latest.per_minute, ends, latest.tokens_per_minute, _tier(latest), latest.daily_tokens, latest.monthly_tokens
+    return [str(term or NEVER) for term in terms]
 
 
 def _append(file: Path, line: bytes) -> None:
@@ -150,7 +163,17 @@ def _tier(key: ApiKey) -> str | None:
 def _row(key: ApiKey) -> tuple[str, ...]:
     role = OPERATOR if key.is_operator else "user"
     until = REVOKED if key.revoked else key.ends
-    cells = key.name, key.pseudonym, role, until, _tier(key), key.per_minute, key.tokens_per_minute
+    cells = (
+        key.name,
+        key.pseudonym,
+        role,
+        until,
+        _tier(key),
+        key.per_minute,
+        key.tokens_per_minute,
+        key.daily_tokens,
+        key.monthly_tokens,
+    )
     return tuple(str(cell or NEVER) for cell in cells)
 
 

@@ -138,7 +138,8 @@ class MarketLoop(ScheduledLoop):
         has_peers = runner.view.peers_alive() or job.only_at
         has_choice = len(runner.view.engines()) > 1 or (event.asks_quotes and has_peers)
         if (has_choice or runner.view.controls_admission()) and job.path in PATHS:
-            job.turn = job.turn or self._market.conversations.turn_of(job.body, job.expected_prompt)
+            salt = job.salt or facts.client_salt or ""
+            job.turn = job.turn or self._market.conversations.turn_of(job.body, job.expected_prompt, salt)
         if job.turn:
             event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host
         return event

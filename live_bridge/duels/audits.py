@@ -126,7 +126,7 @@ class ModelAudits:
         return is_greedy(tokens, orjson.loads(scored)["choices"][0]["prompt_logprobs"][len(prompt) :])
 
     async def _post(self, path: str, request: dict[str, Any]) -> bytes:
-        status, body = await self._engine.post(path, orjson.dumps(request))
+        status, body = await self._engine.post(path, orjson.dumps(request), is_private=path != "/tokenize")
         if status != 200:
             raise HttpError(f"{path}: status {status}")
         if has_aborted_choice(path, body):

@@ -69,6 +69,7 @@ class DuelCoordinator:
         first = runner.jobs[job_id]
         copy = InFlightRequest(copy_id, first.path, first.headers, first.body, first.facts, first.arrived_s)
         copy.is_patient = first.is_patient
+        copy.salt = first.salt
         copy.expected_prompt = first.expected_prompt
         first.keep, copy.keep = bytearray(), bytearray()
         runner.jobs[copy_id] = copy

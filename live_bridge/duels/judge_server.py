@@ -124,7 +124,7 @@ class JudgeServer:
         model = next(iter(self._models.own), "")
         body = {"messages": chat, "max_tokens": self._runner.terms.judge_tokens, "temperature": 0, "model": model}
         try:
-            status, raw = await self._engine_client.post("/v1/chat/completions", orjson.dumps(body))
+            status, raw = await self._engine_client.post("/v1/chat/completions", orjson.dumps(body), is_private=True)
             content = orjson.loads(raw)["choices"][0]["message"]["content"]
         except HttpError, orjson.JSONDecodeError, KeyError, IndexError, TypeError:
             return None

@@ -9,6 +9,7 @@ import orjson
 
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.prometheus import BadMetricError, MetricsPage
+from live_bridge.execution.request import with_fields, with_new_field
 from wwwserve.hardware.roofline import GPUS
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import MAX_BATCH
@@ -56,6 +57,9 @@ class Adapter:
     may_search_web = True  # for a request with the tool `web_search`
     load_wakes = False  # a request for `load_path` keeps an idle engine from sleeping
     role_follows_prefill = False  # a stream's role comes with the first token, even if that token is hidden
+    has_cache_salt = False  # that field of a request partitions its prefix cache
+    cache_risk = "the node knows no field that separates them, so turn off any prefix cache of this engine"
+    """What `doctor` says to an operator with several users."""
 
     def __init_subclass__(cls) -> None:
         if "kind" not in vars(cls) or cls.kind in ADAPTERS:
@@ -82,6 +86,16 @@ class Adapter:
         """Describe the engine by the JSON at `version_path`, for the source of a calibrated profile."""
         return f"version {page}"
 
+    def with_private_cache(self, body: bytes, salt: str, *, lacks_salt: bool = False) -> bytes:
+        """Keep a request from reusing the prompts of those with another salt.
+
+        lacks_salt   the body is known to be an object with fields, and without `cache_salt`
+        """
+        if not self.has_cache_salt:
+            return body
+        field = b'"cache_salt":"%b"' % salt.encode()
+        return with_new_field(body, field) if lacks_salt else with_fields(body, field)
+
     def batch_limits(self, card: str) -> tuple[int, int] | None:
         """Return the engine's default max_num_seqs and max_num_batched_tokens on a GPU, where they differ from conf/serving."""
         return None
@@ -99,7 +113,8 @@ class Adapter:
 
 class Vllm(Adapter):
     kind = "vllm"
-    counts_tokens = has_priorities = role_follows_prefill = True
+    counts_tokens = has_priorities = role_follows_prefill = has_cache_salt = True
+    cache_risk = ""
     may_search_web = False  # only for `web_search_preview`
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
@@ -156,7 +171,8 @@ class Vllm(Adapter):
 
 class Sglang(Adapter):
     kind = "sglang"
-    counts_tokens = True
+    counts_tokens = has_cache_salt = True
+    cache_risk = "SGLang may ignore cache_salt outside chat completions, completions and responses; --disable-radix-cache ends that"
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         page = MetricsPage(text, url, "(SGLang exports it with --enable-metrics); is this an SGLang server?")
@@ -196,6 +212,13 @@ class LlamaCpp(Adapter):
     version_path = "/props"
     counts_tokens = takes_other_names = load_wakes = True
     may_search_web = False
+    cache_risk = (
+        "llama.cpp has no cache_salt, so the node turns off cache_prompt, and each turn of a conversation is computed again. "
+        "That may miss /v1/messages, which llama-server's --no-cache-prompt covers"
+    )
+
+    def with_private_cache(self, body: bytes, salt: str, *, lacks_salt: bool = False) -> bytes:
+        return with_fields(body, b'"cache_prompt":false')
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         try:

@@ -33,11 +33,11 @@ class Conversations:
     def __init__(self) -> None:
         self._turns: OrderedDict[int, Turn] = OrderedDict()
 
-    def turn_of(self, body: bytes, prompt_tokens: int) -> Turn | None:
-        """Link a request to the turn that it extends, or start a session; None if it is too short to be worth caching."""
+    def turn_of(self, body: bytes, prompt_tokens: int, salt: str = "") -> Turn | None:
+        """Link a request to the turn with its salt that it extends, or start a session; None if it is too short to be cached."""
         if len(body) < BLOCK_BYTES:
             return None
-        if chat := _chat_prefixes(body):
+        if chat := _chat_prefixes(body, salt):
             # many conversations begin alike, so a first turn is known only as a whole; a later one also without its last message
             shared_bytes, before = next(((size, self._turns[key]) for key, size in chat[-2::-1] if key in self._turns), (0, None))
             shared_tokens, beginnings = (
@@ -45,7 +45,7 @@ class Conversations:
                 [key for key, _ in chat[-2 if before else -1 :]],
             )
         else:
-            beginnings = prefix_hashes(body)
+            beginnings = prefix_hashes(body, salt)
             matched = next((count for count in range(len(beginnings), 0, -1) if beginnings[count - 1] in self._turns), 0)
             before = self._turns[beginnings[matched - 1]] if matched else None
             shared_bytes = before.body_bytes if before and matched == MOST_BLOCKS else matched * BLOCK_BYTES
@@ -67,7 +67,7 @@ def _extends(body: bytes, before: Turn) -> bool:
     return len(body) > before.body_bytes and (b'"role"' not in body or b'"assistant"' in body or b'_call"' in body)
 
 
-def _chat_prefixes(body: bytes) -> list[tuple[int, int]]:
+def _chat_prefixes(body: bytes, salt: str) -> list[tuple[int, int]]:
     """Return hash and size of a chat up to each message but those of the system prompt; [] for another request.
 
     The order is the engine's, whatever that of the fields in the body.
@@ -80,7 +80,7 @@ def _chat_prefixes(body: bytes) -> list[tuple[int, int]]:
         head = orjson.dumps(
             [request.get("model"), request.get("tools"), request.get("instructions"), _blocks(request.get("system"))]
         )
-        prefixes, key, size = [], hash(head), len(head)
+        prefixes, key, size = [], hash((salt, head)), len(head)
         for message in messages:
             text = orjson.dumps(message | {"content": _blocks(message.get("content"))})
             key, size = hash((key, text)), size + len(text)
@@ -99,9 +99,9 @@ def _blocks(content: Any) -> Any:
     return [block for block in blocks if not (isinstance(block, str) and block.startswith(_PER_REQUEST))]
 
 
-def prefix_hashes(body: bytes) -> list[int]:
+def prefix_hashes(body: bytes, salt: str = "") -> list[int]:
     """Return a hash for each beginning of a request that is a whole number of blocks long."""
-    found, last = [], 0
+    found, last = [], hash(salt)
     for at in range(0, min(len(body) - BLOCK_BYTES + 1, MOST_BLOCKS * BLOCK_BYTES), BLOCK_BYTES):
         last = hash((last, body[at : at + BLOCK_BYTES]))
         found.append(last)

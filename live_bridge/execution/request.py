@@ -46,6 +46,7 @@ ROUTES = {
 _REMOTE_MEDIA = re.compile(rb'(?:url|"image|"video|"audio)":"(?!data:)')
 _OPTIONAL = b'"tools"', b'"response_format"', b'logprobs"', b'"image', b'"video', b'audio"', b'"audio'
 MAX_FEATURES = 64
+_MAX_SALT = 1024
 _FORM_MODEL = re.compile(rb'; ?name=(?:"model"|model)\r\n(?:[^\r\n]{1,200}\r\n){0,4}\r\n([^\r\n]{1,200})\r\n')
 FORECAST_HEADER = b"x-expected-output-tokens"
 """Header with the client's own estimate of the answer's length; it is not forwarded to the engine."""
@@ -110,6 +111,7 @@ class RequestInfo(NamedTuple):
     needs_store: bool = False  # it continues a stored response, or runs in the background
     states_length: bool = False  # of its answer, by a header or by `ignore_eos`
     continues: str = ""  # id of a stored response
+    client_salt: str | None = None  # the repr of its `cache_salt`; empty without one; None if the body has no fields
 
     @property
     def context_tokens(self) -> int:
@@ -153,6 +155,7 @@ def parse_request(
         choices,
         tier is not None,
         states_length=length > 0,
+        client_salt=(repr(body["cache_salt"])[:_MAX_SALT] if "cache_salt" in body else "") if body else None,
     )
     if request.path != RESPONSES:
         return facts
@@ -253,11 +256,20 @@ def with_fields(body: bytes, *fields: bytes) -> bytes:
         return body
     values = read_object(b"{%b}" % added)
     if names.isdisjoint(values) and json.detect_encoding(body) == "utf-8":
-        return b"".join((memoryview(body)[: body.rindex(b"}")], b",", added, b"}"))
+        return _appended(body, added)
     try:
         return write_object(json.loads(body) | values)  # orjson loses NaN and long integers
     except ValueError, RecursionError:
         return body
+
+
+def with_new_field(body: bytes, field: bytes) -> bytes:
+    """As `with_fields`, without parsing, for an object that is known to have fields and to lack this one."""
+    return _appended(body, field) if json.detect_encoding(body) == "utf-8" else with_fields(body, field)
+
+
+def _appended(body: bytes, fields: bytes) -> bytes:
+    return b"".join((memoryview(body)[: body.rindex(b"}")], b",", fields, b"}"))
 
 
 def ask_usage(body: bytes, usage: int, mode: str) -> tuple[bytes, int]:

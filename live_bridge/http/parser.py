@@ -136,7 +136,7 @@ class RequestParser:
         self._method = self._parser.get_method().decode()
         if self._method == "CONNECT":
             raise Refusal(501, "bad_request", "this is not a proxy")
-        self._path, self._query = split_target(self.target, self._method)
+        self.path, self._query = split_target(self.target, self._method)
         self._keep_alive = self._parser.should_keep_alive()
         self.in_body = True
         self._received = 0
@@ -152,7 +152,7 @@ class RequestParser:
         """Hand over the request, unless `feed` is about to begin it again."""
         if self._parser.should_upgrade():
             return
-        request = Request(self._method, self._path, self._query, self.headers, bytes(self._body))
+        request = Request(self._method, self.path, self._query, self.headers, bytes(self._body))
         self._reset()
         self._on_request(request, self._keep_alive, self._http_1_0)
 

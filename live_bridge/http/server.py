@@ -45,6 +45,7 @@ _ANTHROPIC_ERRORS = {
     404: "not_found_error",
     413: "request_too_large",
 }
+_REFUSAL_HEADERS = {401: [(b"www-authenticate", b"Bearer")], 429: [(b"retry-after", b"1")]}
 LOG = logging.getLogger(__name__)
 
 
@@ -196,6 +197,7 @@ class Connection(asyncio.Protocol):
         self._discarding = False  # ignore all further input
         self._progress = 0  # bytes received, or left to write, when the deadline was set
         self._arriving = 0  # bytes of an incomplete body that the server has counted
+        self._has_key: bool | None = None  # the request of that body; None until its head is checked
 
     # -- callbacks of asyncio
 
@@ -260,10 +262,30 @@ class Connection(asyncio.Protocol):
                 self._parser.feed(data[start : start + SLICE_BYTES])
                 if self._arriving or self._parser.in_body:
                     self._count_body()
+            if self._has_key is None and self._response is None and self._is_large:
+                self._check_head()
         except Refusal as refusal:
             self._reject(refusal)
         if self._response is None and not self._discarding:
             self._await_client()
+
+    @property
+    def _is_large(self) -> bool:
+        return max(self._parser.body_bytes, self._parser.content_length) > SLICE_BYTES
+
+    def _check_head(self) -> None:
+        """Decide whether to wait for the rest of a large body. Raises Refusal."""
+        if self._parser.in_body:
+            self._set_arriving(0)
+            self._has_key = self.server.check_head(self._parser.path, self._parser.headers)
+            self._count_body()
+
+    def _set_arriving(self, size: int) -> None:
+        if self._has_key is False:
+            self.server.keyless_bytes += size - self._arriving
+        else:
+            self.server.body_bytes += size - self._arriving
+        self._arriving = size
 
     def _count_body(self) -> None:
         """Count the body so far in the memory of all requests. Small ones always pass, such as those of peers and monitoring.
@@ -271,18 +293,21 @@ class Connection(asyncio.Protocol):
         errors   Refusal
         """
         server, size = self.server, self._parser.body_bytes
-        server.body_bytes += size - self._arriving
-        self._arriving, whole, limit = size, max(size, self._parser.content_length), server.limits.max_queue_bytes
-        if whole > SLICE_BYTES and server.body_bytes - size + whole > limit:
+        whole, limit = max(size, self._parser.content_length), server.limits.max_queue_bytes
+        self._set_arriving(size if whole > SLICE_BYTES else 0)
+        held = server.body_bytes + (server.keyless_bytes if self._has_key is False else 0)
+        if whole > SLICE_BYTES and held - size + whole > limit:
             advice = "send a smaller body, or raise the limit" if whole > limit else "try again later"
             raise Refusal(429, "queue_full", f"requests would hold more than {limit} bytes (limits.max_queue_mb); {advice}")
 
     def _drop_body(self) -> None:
         self._parser.drop_body()
-        self.server.body_bytes -= self._arriving
-        self._arriving = 0
+        self._set_arriving(0)
 
     def _on_request(self, request: Request, keep_alive: bool, http_1_0: bool) -> None:
+        if self._has_key is not None:
+            self._set_arriving(0)
+            self._has_key = None
         keep_alive = keep_alive and self.server.limits.keepalive_timeout_s > 0.0
         response = Response(self, request.method, request.headers, keep_alive=keep_alive, http_1_0=http_1_0)
         response.path = request.path
@@ -311,9 +336,7 @@ class Connection(asyncio.Protocol):
     def _send_error(self, refusal: Refusal) -> None:
         response = Response(self, "GET", self._parser.headers, keep_alive=False, http_1_0=False)
         response.path = self._parser.target.decode("latin-1")
-        send_error(
-            response, refusal.status, refusal.message, refusal.code, [(b"retry-after", b"1")] if refusal.status == 429 else None
-        )
+        send_error(response, refusal.status, refusal.message, refusal.code, _REFUSAL_HEADERS.get(refusal.status))
 
     def response_ended(self, *, keep_alive: bool) -> None:
         """Go on to the next request, or close."""
@@ -466,6 +489,9 @@ class HttpServer:
         self._connections: set[Connection] = set()
         self._handlers: dict[asyncio.Task[None], tuple[Request, Response]] = {}
         self.body_bytes = 0  # of all requests that arrive or are handled
+        self.keyless_bytes = 0  # of those that arrive without a key, which never displace the others
+        self.check_head: Callable[[str, Headers], bool] = lambda _path, _headers: True
+        """Returns whether a request with a large, incomplete body has a key, or raises Refusal."""
         self._listeners: list[asyncio.Server] = []
         self._timer: asyncio.TimerHandle | None = None
         self._period_s = min(1.0, min(limits.header_timeout_s, limits.body_timeout_s, limits.keepalive_timeout_s) / SWEEPS)

@@ -160,6 +160,7 @@ class Node:
             await self._connect_engines(node)
             self._build_client_api(node)
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
+            server.check_head = self.router.check_head
             try:
                 self.address = await self._listen(server, server_tls)
                 buyer, incarnation = self.delegation_client.buyer, self.runner.config.incarnation
@@ -627,6 +628,7 @@ class Node:
 
     async def _compress_logs(self) -> None:
         await asyncio.sleep(COMPRESS_S)  # a node that has just started has more urgent work
+        await asyncio.to_thread(factory.remove_litter, self._data_dir)
         try:
             await asyncio.to_thread(self.event_log.compress)
         except OSError as error:

@@ -68,6 +68,7 @@ REASONS = {
     "too_late": Reason(LIMIT, "Its deadline passed while it was waiting.", "slo_s"),
     "set_back": Reason(LIMIT, "It could no longer meet its objectives.", "limits.reject_set_back"),
     "key_tokens": Reason(LIMIT, "Its API key had too few tokens left.", "tokens-per-minute"),
+    "insufficient_quota": Reason(LIMIT, "Its API key had used up its budget.", "daily-tokens or monthly-tokens"),
 }
 NEEDS_PEER = {
     "model_of_peers": "Only peers serve its model.",

@@ -7,12 +7,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from decimal import Decimal
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlencode
 
 from pydantic import BaseModel, NonNegativeInt, ValidationError
 
+from live_bridge.api.auth import ApiKeys, ApiKeysError, today
+from live_bridge.api.budgets import Balance, budgets_of
 from live_bridge.config import NodeSettings, is_pool, is_url
 from live_bridge.errors import UserError
 from live_bridge.http.types import HttpError
@@ -20,7 +23,7 @@ from live_bridge.ledger.rate import own_rate
 from live_bridge.node import control
 from live_bridge.node.command_client import KEY_VARIABLE, command_client, node_url
 from live_bridge.node.stored_settings import command_plan, command_settings
-from live_bridge.observability.usage_store import COUNTS, Rows, describe_damage, read_usage
+from live_bridge.observability.usage_store import COUNTS, Rows, describe_damage, read_usage, tokens_by_key
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade import statement
 from live_bridge.trade.books import Books
@@ -44,6 +47,12 @@ class _Row(BaseModel):
 
 class _Answer(BaseModel):
     rows: list[_Row]
+    budgets: list[Balance] = []
+
+
+class Report(NamedTuple):
+    rows: Rows
+    budgets: list[Balance]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -62,16 +71,14 @@ def run(args: argparse.Namespace) -> int:
     since, until = statement.parse_period(args)
     settings = command_settings(args.config, args.data_dir)
     outlay = None
-    rows: Rows | None
     if args.url:
         if not is_url(args.url):
             raise UserError(f"command line: URL must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
-        rows = asyncio.run(_ask(settings, args.url.rstrip("/"), args.since, args.until))
+        rows, budgets = asyncio.run(_ask(settings, args.url.rstrip("/"), args.since, args.until))
     else:
         data_dir = statement.node_folder(args, settings)
-        rows = asyncio.run(ask_own_node(settings, data_dir, args.since, args.until))
-        if rows is None:
-            rows = read_usage(data_dir, since, until)
+        report = asyncio.run(ask_own_node(settings, data_dir, args.since, args.until))
+        rows, budgets = report or (read_usage(data_dir, since, until), _stored_budgets(settings, data_dir))
         if damage := describe_damage(data_dir):
             sys.stderr.write(f"warning: {damage}\n")
         try:
@@ -86,10 +93,21 @@ def run(args: argparse.Namespace) -> int:
         print_csv([head, *body], has_byte_order_mark=args.excel)
     else:
         _print_table(head, lines, len(by), outlay)
+        _print_budgets(budgets)
     return 0
 
 
-async def _ask(settings: NodeSettings, url: str, since: str | None, until: str | None) -> Rows:
+def _stored_budgets(settings: NodeSettings, data_dir: Path) -> list[Balance]:
+    try:
+        users = ApiKeys(Path(settings.api.keys_file)).users(None) if settings.api.keys_file else []
+    except ApiKeysError as error:
+        sys.stderr.write(f"the budgets are unknown: {error}\n")
+        return []
+    used = cache(lambda first_day, last_day: tokens_by_key(read_usage(data_dir, str(first_day), str(last_day))))
+    return [budget.balance(used(budget.first_day, budget.last_day)[budget.key]) for budget in budgets_of(users, today())]
+
+
+async def _ask(settings: NodeSettings, url: str, since: str | None, until: str | None) -> Report:
     query = urlencode({"since": since or "", "until": until or ""})
     async with command_client(settings, url) as client:
         try:
@@ -100,13 +118,13 @@ async def _ask(settings: NodeSettings, url: str, since: str | None, until: str |
     if reply.status not in (200, 404):
         raise UserError(f"{url}/usage: refuses the request: {printable(body[:400].decode(errors='replace'))}")
     try:
-        rows = _Answer.model_validate_json(body).rows
+        answer = _Answer.model_validate_json(body)
     except ValidationError:
         raise UserError(f"{url}/usage: has no usage; is this a node of this version?") from None
-    return {(row.key, row.model): [getattr(row, name) for name in COUNTS] for row in rows}
+    return Report({(row.key, row.model): [getattr(row, name) for name in COUNTS] for row in answer.rows}, answer.budgets)
 
 
-async def ask_own_node(settings: NodeSettings, data_dir: Path, since: str | None, until: str | None) -> Rows | None:
+async def ask_own_node(settings: NodeSettings, data_dir: Path, since: str | None, until: str | None) -> Report | None:
     """Have the folder's node save its usage, and return that; None if it does not run. Another node may have its port by now."""
     with suppress(UserError):
         await control.command(data_dir, "address")
@@ -187,3 +205,10 @@ def _print_table(head: list[str], lines: list[Line], text_columns: int, outlay: 
     print_table([head, *rows], text_columns=text_columns)
     if outlay is not None:
         sys.stdout.write("outlay: in the currency of cost_per_hour, split in proportion to prompt plus output tokens\n")
+
+
+def _print_budgets(budgets: list[Balance]) -> None:
+    if budgets:
+        rows = [[printable(one.key), one.period, *map(str, (one.tokens, one.used, one.left, one.renews))] for one in budgets]
+        sys.stdout.write("\n")
+        print_table([["key", "budget for this", "tokens", "used", "left", "renews (00:00 UTC)"], *rows], text_columns=2)

@@ -4,9 +4,10 @@ import asyncio
 import sqlite3
 import threading
 import time
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from datetime import date, timedelta
 from operator import add
 from pathlib import Path
 from tempfile import mkdtemp
@@ -23,6 +24,7 @@ SAVE_S = 2.0
 _MAX_UNSAVED = 100_000
 """Rows that wait for the disk with their own days."""
 _DAY_S = 86_400
+_EPOCH = date(1970, 1, 1)
 
 _TABLES = f"""
 CREATE TABLE IF NOT EXISTS totals (
@@ -72,6 +74,14 @@ def read_usage(data_dir: Path, since: str, until: str, key: str | None = None) -
         raise UsageError(f"{path}: cannot be read: {error}; {way_out}") from None
 
 
+def tokens_by_key(rows: Rows) -> Counter[str]:
+    """Add up prompt and output tokens."""
+    tokens: Counter[str] = Counter()
+    for (key, _), counts in rows.items():
+        tokens[key] += counts[-2] + counts[-1]
+    return tokens
+
+
 def describe_damage(data_dir: Path) -> str:
     """Say whether a node has set a damaged file aside."""
     folders = ", ".join(map(str, sorted(data_dir.glob(f"{DAMAGED_PREFIX}*"))))
@@ -101,10 +111,26 @@ class UsageStore:
         self._lock = threading.Lock()  # for `_unsaved`, since a thread outlives a task that is cancelled
         self._fault = ""
         self._damage = describe_damage(data_dir)
+        self._periods: dict[tuple[int, int], Counter[str]] = {}  # tokens by key, from a first to a last day since 1970
+
+    def today(self) -> date:
+        return _EPOCH + timedelta(self._unix_s() // _DAY_S)
+
+    async def tokens_by_key(self, first_day: date, last_day: date) -> Counter[str]:
+        """Return the tokens of a period, which `add` keeps up to date. Only the first call reads the file. Raises UsageError."""
+        first, last = period = (first_day - _EPOCH).days, (last_day - _EPOCH).days
+        if period not in self._periods:
+            tokens = tokens_by_key(await self.read(str(first_day), str(last_day)))
+            for (key, _, day), counts in self._new.items():  # added during the read
+                if first <= day <= last:
+                    tokens[key] += counts[-2] + counts[-1]
+            self._periods = {period: tokens} | {other: used for other, used in self._periods.items() if other[1] >= first}
+        return self._periods[period]
 
     def add(self, usage: Usage, result: str) -> None:
         """Count a request on the day on which it ends; `result` is one of KEY_RESULTS."""
-        counts = self._new[usage.key, usage.model, self._unix_s() // _DAY_S]
+        day = self._unix_s() // _DAY_S
+        counts = self._new[usage.key, usage.model, day]
         if not usage.is_served:
             counts[1] += 1
             return
@@ -114,6 +140,9 @@ class UsageStore:
         counts[4] += usage.is_delegated
         counts[5] += usage.prompt_tokens
         counts[6] += usage.completion_tokens
+        for (first, last), tokens in self._periods.items():
+            if first <= day <= last:
+                tokens[usage.key] += usage.prompt_tokens + usage.completion_tokens
 
     async def save(self) -> None:
         if self._new or self._batches or self._unsaved:

@@ -24,6 +24,7 @@ from live_bridge.execution.attempt import (
     WholeResponse,
     failure_of,
 )
+from live_bridge.execution.cache_salt import salt_for_peer
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
 from live_bridge.execution.job import (
@@ -650,7 +651,7 @@ def _body_for_peer(job: InFlightRequest, mode: str, *, is_metered: bool = False)
 def encode_work(job: InFlightRequest, held: Purchase | Escrow | None, body: bytes | None = None) -> bytes:
     """Encode work for an executor: 4 bytes of length, the header as JSON, and the client's body, which asks to count tokens.
 
-    A peer receives no header of the client but the content type: others, such as traceparent, show which requests belong together.
+    A peer receives no header of the client but the content type: others, such as traceparent, may identify it.
     """
     proof: dict[str, object] = {}
     if held:
@@ -661,6 +662,7 @@ def encode_work(job: InFlightRequest, held: Purchase | Escrow | None, body: byte
             "path": job.path,
             "headers": [["content-type", value.decode("latin-1")] for name, value in job.headers if name == b"content-type"],
             "proof": proof,
+            "salt": salt_for_peer(job.salt, job.executor),
         }
     )
     return len(head).to_bytes(4, "big") + head + (body or _body_for_peer(job, "final")[0])

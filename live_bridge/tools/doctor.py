@@ -28,6 +28,7 @@ from live_bridge.config import (
     load_terms,
     read_settings,
 )
+from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.canaries import FAULTED
 from live_bridge.engine.description import UNSTATED
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_error, sleep_frees_nothing
@@ -118,6 +119,7 @@ async def examine(settings: NodePlan, given: Container[str] = ()) -> int:
         checks: list[Check] = [("node", "", doctor.node)]
         for of_entry in await asyncio.gather(*(doctor.engine_checks(one, is_named=len(engines) > 1) for one in engines)):
             checks += of_entry
+        checks += [("cache", "", doctor.cache)]
         checks += [("aliases", "", doctor.aliases)] if any(one.engine.aliases for one in engines) else []
         others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users, doctor.load
         checks += [(check.__name__, "", check) for check in others]
@@ -206,6 +208,7 @@ class Doctor:
         self._ledger_url = settings.ledger.url
         self._detect = cache(hardware.detect)
         self._vllm_versions: set[str] = set()
+        self._cache_risks = {one.engine.label: ADAPTERS[one.engine.kind].cache_risk for one in settings.per_entry()}
 
     async def node(self) -> str:
         """Find the running node."""
@@ -353,6 +356,17 @@ class Doctor:
             if hardware.release_of(version) > hardware.KNOWN_VLLM
         ]
 
+    async def cache(self) -> str:
+        """Say what users with keys, and peers, can learn from the prefix caches of the engines."""
+        api, has_peers = self._settings.api, not self._settings.is_closed_to_peers
+        if api.keys_file and api.share_prefix_cache:
+            return "api.share_prefix_cache is true, so users can confirm guesses at each other's prompts"
+        if not (api.keys_file or has_peers):
+            return ""
+        if warnings := [f"{name}: users may share its prefix cache: {risk}" for name, risk in self._cache_risks.items() if risk]:
+            raise CheckWarning(*warnings)
+        return f"each {'user' if api.keys_file else 'peer'} has its own part of vLLM's prefix cache, except on Cohere's routes"
+
     async def aliases(self) -> str:
         """Compare the aliases with the models that the engines list, or listed when they last ran."""
         monitors, state_file = [], StateFile(Path(self._settings.data_dir))
@@ -392,6 +406,7 @@ class Doctor:
 
     async def _describe_engine(self, settings: NodePlan, monitor: EngineMonitor) -> str:
         """Check an engine that answers."""
+        self._cache_risks[settings.engine.label] = monitor.adapter.cache_risk
         if monitor.adapter.kind == "vllm":
             with suppress(OSError, ValueError, LookupError, TypeError):  # a proxy may hide that page
                 _, page = await monitor.ask(monitor.root + monitor.adapter.version_path)

@@ -47,6 +47,7 @@ class CompletionRequest(NamedTuple):
     usage: bool = False  # whether a stream ends with the token counts
     usage_each: bool = False  # whether each event has them, too
     forces_stop: bool = False  # its `logit_bias` forces a stop token as soon as `min_tokens` allows it
+    salt: str = ""  # partitions the prefix cache
 
 
 def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
@@ -70,6 +71,7 @@ def parse_completion_request(body: bytes, *, chat: bool) -> CompletionRequest:
         limit = COMPLETION_TOKENS
     return CompletionRequest(
         chat=chat,
+        salt=_salt(asked),
         model=asked.get("model"),
         prompts=_messages(asked.get("messages"), "messages") if chat else _prompts(asked.get("prompt"), "prompt"),
         choices=_choices(asked),
@@ -99,7 +101,8 @@ def parse_input(body: bytes) -> CompletionRequest:
     given = asked.get("input")
     has_messages = isinstance(given, list) and given and isinstance(given[0], dict)
     prompts = _messages(given, "input") if has_messages else _prompts(given, "input")
-    return CompletionRequest(False, asked.get("model"), prompts, choices=1, limit=_count(asked, "max_output_tokens", 1))
+    limit = _count(asked, "max_output_tokens", 1)
+    return CompletionRequest(False, asked.get("model"), prompts, choices=1, limit=limit, salt=_salt(asked))
 
 
 def parse_messages(body: bytes) -> CompletionRequest:
@@ -112,7 +115,14 @@ def parse_messages(body: bytes) -> CompletionRequest:
     blocks = [block for message in asked["messages"] if isinstance(message.get("content"), list) for block in message["content"]]
     others = [asked.get("system"), asked.get("tools"), *(block.get("input") or block.get("content") for block in blocks)]
     prompts, limit = [text_tokens + sum(tokens_of(str(other)) for other in others if other)], _count(asked, "max_tokens", 1)
-    return CompletionRequest(True, asked.get("model"), prompts, choices=1, limit=limit, stream=_flag(asked, "stream"), usage=True)
+    stream = _flag(asked, "stream")
+    return CompletionRequest(
+        True, asked.get("model"), prompts, choices=1, limit=limit, stream=stream, usage=True, salt=_salt(asked)
+    )
+
+
+def _salt(asked: dict[str, Any]) -> str:
+    return str(asked.get("cache_salt", ""))
 
 
 def _object(body: bytes) -> dict[str, Any]:

@@ -200,7 +200,7 @@ class FakeEngineServer:
         if self._fail_rate > 0.0 and self._draw.random() < self._fail_rate:
             fails_at = float(self._draw.integers(sizes[0].output))
         await self._awake.wait()
-        turn = self._conversations.turn_of(request.body, asked.prompts[0])
+        turn = self._conversations.turn_of(request.body, asked.prompts[0], asked.salt)
         ticket = self.engine.submit(sizes, watched=asked.stream or fails_at < math.inf, turn=turn)
         if fails_at == math.inf:  # a failure may come behind any token
             ticket.interval = self._interval

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from hashlib import sha256
 
 import pytest
@@ -65,6 +65,25 @@ async def test_what_is_private_needs_a_key_also_on_loopback_and_uses_up_no_limit
 
 
 @pytest.mark.promise("S3")
+async def test_bodies_without_a_key_leave_the_queue_to_users(tmp_path):
+    async def begin(path):
+        reader, writer = await asyncio.open_connection(*one.url.removeprefix("http://").split(":"))
+        stack.callback(writer.close)
+        writer.write(b"POST %b HTTP/1.1\r\nhost: a\r\ncontent-length: 900000\r\n\r\n%b" % (path, bytes(800_000)))
+        return reader
+
+    file = tmp_path / "users"
+    file.write_text(f"{sha256(b'ann').hexdigest()} ann - -\n")
+    async with site(tmp_path, **{"api.keys_file": str(file), "limits.max_queue_mb": 1, "limits.max_body_mb": 1}) as one:
+        with ExitStack() as stack:
+            for path in b"/v1/completions", b"/status", b"/unknown":
+                assert b" 401 " in await (await begin(path)).readline()
+            replies = [asyncio.create_task((await begin(b"/peer/v1/execute")).readline()) for _ in range(2)]
+            assert b" 429 " in await next(asyncio.as_completed(replies)), "one of them fills the queue of strangers"
+            assert (await ask(one, b"ann", user="a" * 900_000))[0] == 200
+        await asyncio.gather(*replies)
+
+
 async def test_a_user_reads_only_own_requests_and_usage_with_refusals(tmp_path):
     file = tmp_path / "limited"
     file.write_text(f"{sha256(b'ann').hexdigest()} ann 1 -\n{sha256(b'bob').hexdigest()} bob - -\n")

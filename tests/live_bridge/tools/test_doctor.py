@@ -186,3 +186,20 @@ async def test_a_lasting_error_of_a_forecast_is_a_warning(capsys, tmp_path, warn
         settings = {"engine.kind": "fake", "listen": url.removeprefix("http://"), "policy": "paper", "data_dir": str(tmp_path)}
         await doctor.examine(node_settings(None, settings))
     assert line in " ".join(capsys.readouterr().out.split())
+
+
+@pytest.mark.parametrize(
+    ("setting", "said"),
+    [
+        ({"engine.kind": "vllm"}, "each user has its own part"),
+        ({"engine.kind": "llamacpp"}, "--no-cache-prompt"),
+        ({"engine.kind": "openai"}, "turn off any prefix cache"),
+        ({"api.share_prefix_cache": True}, "can confirm guesses"),
+    ],
+)
+async def test_it_says_what_users_can_learn_from_the_prefix_cache(capsys, tmp_path, setting, said):
+    (tmp_path / "keys").touch()
+    given = {"data_dir": str(tmp_path), "api.keys_file": str(tmp_path / "keys"), "listen": f"127.0.0.1:{reserve_ports(1)[0]}"}
+    async with Engine() as engine:
+        await doctor.examine(node_settings(None, given | setting | {"engine.url": engine.url, "policy": "paper"}))
+    assert any(line.startswith("cache") and said in line for line in capsys.readouterr().out.splitlines())
