@@ -25,7 +25,7 @@ from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
 from tests.live_bridge.engine.helpers import RELEASES, node_with, reach, switched
 from tests.live_bridge.network.helpers import run_command
 from tests.live_bridge.network.owners import owners
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, calm, running_nodes, settled, silent, stream
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, answers, calm, running_nodes, settled, silent, stream
 from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, ROOT, WIDTH, chromium, take, until
 from tests.live_bridge.vllm.coding_agents import LOOPBACK_ONLY
 from wwwserve.market.observation import OBSERVATION_SIZE
@@ -1242,6 +1242,34 @@ def test_a_users_key_shows_only_its_usage_and_can_be_changed(browser, tmp_path):
             assert "bob" not in private
 
     write_keys()
+    runner.run(scene())
+
+
+@pytest.mark.long
+def test_a_user_sees_what_is_left_of_its_budgets_and_when_they_renew(browser, tmp_path):
+    runner, program = browser
+    keys = tmp_path / "keys"
+    budgets = {"ann": "40 3000", "bob": "777 -"}
+    keys.write_text(
+        "".join(f"{hashlib.sha256(name.encode()).hexdigest()} {name} - - - - - {one}\n" for name, one in budgets.items())
+    )
+
+    async def scene():
+        async with (
+            Engine(answers()) as engine,
+            running_nodes(tmp_path, [engine], api={"keys_file": str(keys)}) as nodes,
+            page_at(program, nodes.urls[0]) as page,
+        ):
+            await enter_key(page, "ann")
+            await until(page, "$('budgets').textContent.includes('today: 40 of 40 tokens left')")
+            await nodes.ask(headers=[(b"authorization", b"Bearer ann")])
+            await until(page, "(again_ms &&= 1, $('budgets').querySelector('.spent'))")
+            month, day = await page.evaluate("usage.budgets.map((one) => one.renews)")
+            assert await page.locator("#budgets p").all_inner_texts() == [
+                f"Budget for this month: 2,955 of 3,000 tokens left. It renews on {month} at 00:00 UTC.",
+                f"Budget for today: 0 of 40 tokens left. It renews on {day} at 00:00 UTC.",
+            ]
+
     runner.run(scene())
 
 
