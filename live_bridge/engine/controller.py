@@ -437,7 +437,7 @@ class EngineController:
     @property
     def _is_left_out(self) -> bool:
         """Whether it counts as down because it fails its canaries. Without an alternative, requests still try it."""
-        return self.monitor.canaries.is_broken and self._runner.view.has_alternative(self.provider)
+        return self.monitor.canaries.is_broken and (self.monitor.has_seller or self._runner.view.has_replica(self.provider))
 
     def _log_dry_run(self, following: Observed, failure: str) -> None:
         if following not in (STARTING, STOPPING) or (self._can_start and (failure or following is STARTING)):

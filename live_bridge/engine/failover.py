@@ -100,12 +100,9 @@ class Failover:
 
     def _blame(self, job: InFlightRequest, engine: EngineMonitor, error: Attempt) -> None:
         self.metrics.engine_fault(engine.label, error.status)
-        if error.failure is Failure.ERROR:
-            engine.canaries.note_served_elsewhere(job)
-            engine.doubt(error)
         fault = next((one for one in _faults_for(job, engine) if one.status == error.status), None)
         if fault is None:
-            fault = EngineFault(error.status, job.path, engine.models.listed_name(job.facts.model))
+            fault = EngineFault(error.status, job.path, engine.models.listed_name(job.facts.model), began_s=error.failed_s)
             if error.is_about_request and error.status not in NO_ROUTE:
                 fault.features = features_of(job.path, job.body)
                 fault.tokens = job.facts.context_tokens * 3 // 4
@@ -116,6 +113,9 @@ class Failover:
             engine.faults = [*engine.faults, fault][-_MAX_FAULTS:]
             details = {"engine": engine.label, "url": engine.root, "status": error.status, "path": job.path, "model": fault.model}
             LOG.warning("the engine has failed a request that a retry has served", extra=details | _ids_of(job))
+        if error.failure is Failure.ERROR and abs(error.failed_s - fault.began_s) >= AVOID_S:  # it is no passing fault
+            engine.canaries.note_served_elsewhere(job)
+            engine.doubt(error)
         self._avoid(engine, fault)
 
     def _avoid(self, engine: EngineMonitor, fault: EngineFault) -> None:

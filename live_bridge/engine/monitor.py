@@ -57,6 +57,7 @@ class EngineFault:
     features: frozenset[str] = frozenset()
     tokens: int = 0
     seen_s: float = 0.0  # on the monotonic clock
+    began_s: float = 0.0  # likewise, when that first request failed
 
     @property
     def is_fresh(self) -> bool:
@@ -102,6 +103,8 @@ class EngineMonitor:
         self.models = Models()
         self.traffic = Traffic(clock, lambda: self.adapter, lambda: self.shared_cache_tokens)
         self.canaries = Canaries(self.models)
+        self.has_seller = False
+        """Whether a peer can take its requests. It is only looked up while the engine fails its canaries."""
         self.api = ApiCheck(clock, max_age_s)
         self.serves, self.probed_s = False, -math.inf
         """The result of the latest probe, and when that began."""

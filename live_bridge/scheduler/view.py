@@ -180,9 +180,9 @@ class SchedulerView:
         """Whether none of them can execute a request, now or after a start."""
         return all(one.load.is_down for one in self._scheduler.own_engines.able(indices))
 
-    def has_alternative(self, engine: OwnEngine) -> bool:
-        """Whether a peer or another own engine can execute an engine's requests, now or after a start."""
-        return bool(engine.peers_of_model) or any(not one.load.is_down for one in self._scheduler.own_engines.siblings(engine))
+    def has_replica(self, engine: OwnEngine) -> bool:
+        """Whether another own engine can execute an engine's requests, now or after a start."""
+        return any(not one.load.is_down for one in self._scheduler.own_engines.siblings(engine))
 
     def is_paused(self, indices: Sequence[int]) -> bool:
         return all(one.is_paused for one in self._scheduler.own_engines.able(indices))

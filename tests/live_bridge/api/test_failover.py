@@ -49,9 +49,10 @@ def break_first_two(engines, refuse, serve):
 
     def script_of(engine):
         async def script(request, response):
-            if len(refusers) < 2 or engine in refusers:
+            is_canary = b'"Hi"' in request.body
+            if not is_canary and (len(refusers) < 2 or engine in refusers):
                 refusers.append(engine)
-            await (refuse if engine in refusers else serve)(request, response)
+            await (refuse if engine in refusers and not is_canary else serve)(request, response)
 
         return script
 

@@ -67,7 +67,7 @@ def aborting(own, *, is_late=False, times=1):
 
     async def answer(request, response):
         path = request.path
-        if not left[0]:
+        if not left[0] or b'"Hi"' in request.body:  # a canary
             return await own.answer(request, response)
         left[0] -= 1
         if not json.loads(request.body).get("stream"):

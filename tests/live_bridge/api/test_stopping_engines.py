@@ -368,7 +368,8 @@ UNAVAILABLE = status(503, b'{"error": {"message": "out of order"}}')
     [BROKEN, UNAVAILABLE, in_stream({"error": {"message": "out of order", "code": 500}}), broken_off(0, b": hi\n\n")],
     ids=["500", "503", "error event", "broken off"],
 )
-async def test_a_replica_that_serves_nobody_counts_as_down_until_it_recovers(tmp_path, script):
+async def test_a_replica_that_serves_nobody_counts_as_down_until_it_recovers(tmp_path, monkeypatch, script):
+    monkeypatch.setattr("live_bridge.engine.failover.AVOID_S", 0.0)
     async with site(tmp_path, 2, **OFTEN) as own:
         view = own.node.runner.view
         first_asked = []
