@@ -139,7 +139,7 @@ class DelegationClient:
         if node.runner.config.terms.standby:
             self.buyer.standby = StandbyAccounts(node.runner, self.buyer.books)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
-        self.refusals = Refusals()
+        self.refusals = Refusals(node.runner.clock.time_scale)
         self._payments = PaymentMonitor(node.runner)
         self._orders: dict[str, Order] = {}  # by request
         self._away: dict[str, asyncio.Timeout] = {}
@@ -448,6 +448,7 @@ class DelegationClient:
             if job.keep is kept:  # otherwise a duel keeps the answer
                 job.keep = None
             self.refusals.health.record(attempt, time.monotonic())
+            self.refusals.failing.record(attempt, job.facts.model, time.monotonic())
             is_in_duel = attempt.outcome == SUCCESS and job.keep is not None and self._remaining_s(job) >= 0.0
             if is_in_duel and held and response.delivery:
                 self.delivered[job.id] = Side(peer, held.hold_id, response.delivery.digest)
