@@ -20,6 +20,7 @@ from live_bridge.ledger.vouchers import Series, Voucher
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.tabs import Tab
 from live_bridge.trade.worth import EngineCosts
+from wwwserve.atomic_io import temporary_folder
 from wwwserve.market.market_config import MICRO
 
 FILE = "books.sqlite"
@@ -115,9 +116,12 @@ def backup(data_dir: Path, folder: Path, name: str = FILE) -> None:
     if not source.exists():
         return
     try:
-        target.touch(0o600)
-        with closing(sqlite3.connect(source)) as books, closing(sqlite3.connect(target)) as copy:
-            books.backup(copy)
+        with temporary_folder(target) as scratch:
+            part = scratch / name
+            part.touch(0o600)
+            with closing(sqlite3.connect(source)) as books, closing(sqlite3.connect(part)) as copy:
+                books.backup(copy)
+            part.replace(target)
     except (OSError, sqlite3.Error) as error:
         raise UserError(f"{target}: cannot copy {source} there: {error}; repeat the backup into a new folder") from None
 
