@@ -87,9 +87,8 @@ class ErrorResponses:
         return is_away and not (cashier and cashier.is_enabled() and cashier.balances)
 
     def _credit_soon_micro(self) -> int:
-        """Return the credit that is free, or about to be: in the open market, most of an escrow comes back."""
-        balance = self._runner.view.balance()
-        return balance.free_micro + balance.unbonding_micro + (balance.escrow_micro if self._runner.terms.payment_rule else 0)
+        """Return the credit that is free, or about to be."""
+        return self._runner.view.credit_after_purchases_micro() + self._runner.view.balance().unbonding_micro
 
     def _price(self, facts: RequestInfo) -> int:
         return payment.reserve_micro(self._runner.terms, facts.prompt, facts.most, facts.tier)
@@ -160,8 +159,10 @@ class ErrorResponses:
         if refusals and refusals <= {RESTRICTED, TOO_LARGE}:
             refuse(job, response, 400, *_permanent_refusal(job))
             return REJECTED
-        if isinstance(assignment, Failed) and (outcome := self._refuse_for_price(job, response)):
+        if isinstance(assignment, Failed) and (outcome := self._refuse_for_price(job, response, assignment)):
             return outcome
+        if reason == TOO_LATE and not job.has_deadline:
+            text = "no peer that serves this model has accepted work for as long as the objective of this tier"
         text += "".join(f"; {advice}" for refusal, advice in _ADVICE.items() if refusal in refusals)
         if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:
             text = "the peers that serve this model would answer after the deadline, or after their own slo_s, even when idle"
@@ -188,16 +189,18 @@ class ErrorResponses:
             refuse(job, response, 503, text, "no_executor", [(b"retry-after", b"1")])
         return "failed"
 
-    def _refuse_for_price(self, job: InFlightRequest, response: Response) -> str:
+    def _refuse_for_price(self, job: InFlightRequest, response: Response, failed: Failed) -> str:
         """If a limit or lack of credit has forbidden an ask, tell the client and return the outcome."""
         best = self._delegation_client.best_rejected(job)
-        if best is None or (best.rejection == NO_CREDIT and best.ask.max_micro <= self._credit_soon_micro()):
+        if self._delegation_client.credit_to_wait_for(job, failed):
+            cause = "running requests have held this node's credit until the deadline; with a lower max_tokens, each holds less"
+        elif best is None or (best.rejection == NO_CREDIT and best.ask.max_micro <= self._credit_soon_micro()):
             return ""
-        text = (
-            f"only peers serve this model, and {self._delegation_client.buyer.explain(best.rejection, job.facts.model, best.ask)}"
-        )
+        else:
+            cause = self._delegation_client.buyer.explain(best.rejection, job.facts.model, best.ask)
+        text = f"only peers serve this model, and {cause}"
         self.record_cause(job.facts, text)
-        if self._delegation_client.blocked_by_escrows(job):
+        if best is None or self._delegation_client.is_held_back(job, failed):
             refuse(job, response, 429, f"{text}; {AGAIN}", "budget_in_escrow", retry_after(1.0))
             return OVERLOADED
         refuse(job, response, 402, text, best.rejection)

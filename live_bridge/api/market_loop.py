@@ -25,10 +25,6 @@ from live_bridge.peers.refusals import Search
 from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from wwwserve.market import membership, payment
 
-BUDGET_WAIT_S = 30.0
-"""Wall-clock seconds that a request waits for open escrows to free the owner's budget."""
-BUDGET_WAIT_SHARE = 0.1
-"""Of the time until its deadline: the most that a request with one waits for that."""
 MAX_IDLE_SELLERS, IDLE_WAIT_S = 3, 1.0
 """Before it rejects a request, a node asks so many of the sellers whose gossip shows a shorter wait (market s) than that."""
 
@@ -149,7 +145,7 @@ class MarketLoop(ScheduledLoop):
         job = self.job
         assignment, may_wait = await self._first_assignment(), True
         while isinstance(assignment, Failed | Rejected):
-            match after_no_executor(assignment, self._untried(may_wait=may_wait)):
+            match after_no_executor(assignment, self._untried(assignment, may_wait=may_wait)):
                 case Recourse.NONE:
                     break
                 case Recourse.ASK_IDLE_SELLERS:
@@ -171,7 +167,7 @@ class MarketLoop(ScheduledLoop):
         self._record(assignment)
         return assignment
 
-    def _untried(self, *, may_wait: bool) -> Untried:
+    def _untried(self, assignment: Assignment, *, may_wait: bool) -> Untried:
         job = self.job
         avoided = self._search.avoided if job.only_at and not self._search.is_last_resort else ()
         own_engine = bool(job.only_at and (job.own_context or job.is_stranded or job.is_overflow)) and not self.was_refused
@@ -179,7 +175,7 @@ class MarketLoop(ScheduledLoop):
         return Untried(
             sellers=not (job.only_at or self._has_asked_sellers) and bool(self._sellers()),
             avoided_sellers=any(peer in job.only_at and peer not in job.replies for peer in avoided),
-            freed_budget=may_wait and bool(self._delegation_client.blocked_by_escrows(job)),
+            freed_budget=may_wait and self._delegation_client.is_held_back(job, assignment),
             own_engine=own_engine,
         )
 
@@ -248,19 +244,17 @@ class MarketLoop(ScheduledLoop):
         self.runner.dispatch(self._arrival(job))
 
     async def _wait_for_budget(self, assignment: Assignment) -> Assignment:
-        """Ask the peers again when the budget has room. Waiting requests take turns, so that they do not all ask at once."""
+        """Ask the peers again when budget and credit have room. Waiting requests take turns, so that not all ask at once."""
         job, clock = self.job, self.runner.clock
-        wait_s = BUDGET_WAIT_S
-        if job.has_deadline:
-            left_s = job.arrived_s + self.runner.config.slo_s[job.facts.tier] - clock.now()
-            wait_s = min(wait_s, clock.to_wall_seconds(BUDGET_WAIT_SHARE * left_s))
+        left_s = job.arrived_s + self.runner.config.slo_s[job.facts.tier] - clock.now()
+        wait_s = clock.to_wall_seconds(left_s) if job.has_deadline else None
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s) as limit, self._market.budget_queue:
                 until_s = limit.when()
-                while isinstance(assignment, Failed) and (ask := self._delegation_client.blocked_by_escrows(job)):
+                while isinstance(assignment, Failed) and self._delegation_client.is_held_back(job, assignment):
                     limit.reschedule(until_s)
                     await asyncio.sleep(0)  # lets the time limit strike
-                    await self._delegation_client.buyer.wait_for_budget(ask)
+                    await self._delegation_client.wait_for_purchases(job, assignment)
                     limit.reschedule(None)  # an assignment must not get lost
                     job.replies.clear()
                     self._resubmit(job)

@@ -1,6 +1,7 @@
 """Where the scheduler sends a request, and what follows if nobody takes it. It does no I/O."""
 
-from dataclasses import dataclass
+import math
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 TOO_LATE = "the deadline passed while the request was waiting"
@@ -22,6 +23,7 @@ class Peer:
 @dataclass(frozen=True)
 class Failed:
     reason: str
+    free_micro: float = field(default=math.inf, compare=False)  # the node's credit at that moment
 
 
 @dataclass(frozen=True)
@@ -41,7 +43,7 @@ class Untried:
 
     sellers: bool = False  # they serve its model, and so far their policies could decline it
     avoided_sellers: bool = False  # they have refused similar requests
-    freed_budget: bool = False  # open escrows hold the owner's budget, and the request can wait for them
+    freed_budget: bool = False  # running purchases hold the owner's budget or credit, and the request can wait for them
     own_engine: bool = False  # it has the model, and has not refused the request
 
 

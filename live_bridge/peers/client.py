@@ -279,16 +279,28 @@ class PeerClient:
                 )
 
     async def stream(
-        self, peer: str, path: str, body: bytes, patience_s: float, idle_timeout_s: float | None = None
+        self,
+        peer: str,
+        path: str,
+        body: bytes,
+        patience_s: float,
+        idle_timeout_s: float | None = None,
+        is_at_work: Callable[[], bool] = lambda: False,
     ) -> ClientResponse:
-        """Send a signed message and return a streamed response, which contains its own signatures.
+        """Send a signed message and return a streamed response, which contains its own signatures; see HttpClient.request.
 
         errors   PeerUnavailableError
         """
-        return (await self._send(peer, path, body, patience_s, idle_timeout_s))[1]
+        return (await self._send(peer, path, body, patience_s, idle_timeout_s, is_at_work))[1]
 
     async def _send(
-        self, peer: str, path: str, body: bytes, patience_s: float, idle_timeout_s: float | None = None
+        self,
+        peer: str,
+        path: str,
+        body: bytes,
+        patience_s: float,
+        idle_timeout_s: float | None = None,
+        is_at_work: Callable[[], bool] = lambda: False,
     ) -> tuple[Headers, ClientResponse]:
         """Sign and send a message; return its headers, by which a response is verified, and the response."""
         url = self._address_of(peer)
@@ -307,6 +319,7 @@ class PeerClient:
                 connect_timeout_s=min(patience_s, CONNECT_S),
                 first_byte_timeout_s=patience_s,
                 idle_timeout_s=idle_timeout_s,
+                is_at_work=is_at_work,
             )
         except (AddressError, HttpError) as error:
             if isinstance(error, ConnectFailed):

@@ -3,7 +3,8 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Protocol
@@ -14,6 +15,7 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.client import MOST_BODY, EngineClient
 from live_bridge.execution.aborts import AnswerAborted
 from live_bridge.execution.answer_events import AnswerError, check_whole
+from live_bridge.execution.assignment import Assignment, Failed
 from live_bridge.execution.attempt import (
     ENGINE_STOPPED,
     NO_RETRY,
@@ -79,6 +81,8 @@ from live_bridge.trade.standby import StandbyAccounts
 from live_bridge.trade.tokenizer import Tokenizers
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.market.membership import ALIVE
+from wwwserve.market.payment import reserve_micro
 from wwwserve.market.standby import INTERVAL_S
 
 MOST_EMBEDDINGS = 4 * MOST_BODY
@@ -92,6 +96,10 @@ _EVENT_ENDS = b"\n\n", b"\n\r\n"
 CANCEL_S = 2.0
 GRACE_S = 5.0
 """Additional seconds of silence allowed to a peer: if its engine stalls, the peer reports that itself."""
+SLOWEST_STEP_S, UNKNOWN_CONTEXT = 1.0, 32_768
+"""A seller may be silent for so many wall-clock seconds per token that the request allows; without a limit, that is its context."""
+CREDIT_POLL_S = 0.25
+"""Credit also arrives by sales and settlements, and escrows expire."""
 SELLER_FAULTS = {
     NO_ENGINE: "has no engine in service",
     ABANDONED_STARTS: "starts no engine for this node for up to an hour, since clients have given up during its latest starts",
@@ -312,6 +320,36 @@ class DelegationClient:
             return best.ask
         return None
 
+    def credit_to_wait_for(self, job: InFlightRequest, failed: Failed) -> int:
+        """Return the micro-credits that a request needs, if only running purchases have kept them from it; otherwise 0."""
+        needed_micro = reserve_micro(self._runner.terms, job.facts.prompt, job.facts.most, job.facts.tier)
+        if (best := self.best_rejected(job)) and best.rejection == NO_CREDIT:
+            needed_micro = max(needed_micro, best.ask.max_micro)
+        return needed_micro if job.only_at and failed.free_micro < needed_micro <= self._credit_after_purchases_micro() else 0
+
+    def _credit_after_purchases_micro(self) -> int:
+        """An escrow comes back only while the ledger answers."""
+        view = self._runner.view
+        return (
+            view.balance().free_micro
+            if self._is_ledger_away and not self.buyer.has_vouchers
+            else view.credit_after_purchases_micro()
+        )
+
+    def is_held_back(self, job: InFlightRequest, assignment: Assignment) -> bool:
+        """Return whether a request has failed only because running purchases hold the budget or the credit."""
+        return isinstance(assignment, Failed) and bool(self.blocked_by_escrows(job) or self.credit_to_wait_for(job, assignment))
+
+    async def wait_for_purchases(self, job: InFlightRequest, failed: Failed) -> None:
+        """Wait while `is_held_back`."""
+        if ask := self.blocked_by_escrows(job):
+            await self.buyer.wait_for_budget(ask)
+        needed_micro = self.credit_to_wait_for(job, failed)
+        while self._runner.view.balance().free_micro < needed_micro <= self._credit_after_purchases_micro():
+            self.buyer.budget_freed.clear()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.buyer.budget_freed.wait(), CREDIT_POLL_S)
+
     def note_reply(self, job: InFlightRequest, peer: str, reply: object, otherwise: str) -> bool:
         """Record a peer's reply to an offer or a question for a quote; return whether it refuses, so that no other is to follow."""
         reply = reply if isinstance(reply, dict) else {}
@@ -427,7 +465,8 @@ class DelegationClient:
             job.keep = kept
         try:
             async with asyncio.timeout(None) as self._away[job.id]:
-                reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, purchase, body), *self._limits)
+                is_at_work = partial(self._may_be_at_work, job, peer)
+                reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, purchase, body), *self._limits, is_at_work)
                 del body  # a copy, which limits.max_queue_mb does not count
                 with reply:
                     await response.read(reply)
@@ -459,6 +498,15 @@ class DelegationClient:
         if audits and attempt.outcome == SUCCESS:
             self._spawn(audits.check(peer, job.path, job.body, bytes(kept)))
         return attempt
+
+    def _may_be_at_work(self, job: InFlightRequest, peer: str) -> bool:
+        """Return whether a live seller may be making the answer in silence. It watches its own engine, and reports a stall."""
+        record = self._directory.get(peer)
+        if record is None or job.attempt.is_answered or peer not in self._runner.view.peers_with_status(ALIVE):
+            return False
+        context = record.models.get(job.facts.model) or max(record.models.values(), default=0) or UNKNOWN_CONTEXT
+        tokens = min(job.facts.most // job.facts.choices, context) if job.has_limit else context
+        return time.monotonic() - job.attempt.started_s < tokens * SLOWEST_STEP_S
 
     def forget(self, job_id: str) -> None:
         """Release the escrow and the reservation of a request whose work was not sent."""

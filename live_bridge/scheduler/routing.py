@@ -259,8 +259,12 @@ class PeerOnlyRouter:
             self.candidates[r] = [other for other in self.candidates[r] if other != peer]
         if self.candidates[r]:
             return self._offer(r, now)
-        record.state = RETURNING
-        return [on.Fail(self.requests.ids[r], NO_PROVIDER)]
+        return self._fail(r, NO_PROVIDER)
+
+    def _fail(self, r: int, reason: str) -> list[on.Command]:
+        """Offer a request no more. It may stay open while it waits for credit."""
+        self.world.request[r].state = RETURNING
+        return [on.Fail(self.requests.ids[r], reason)]
 
     def offer_accepted(self, r: int, now: float) -> None:
         self.accepted_s = now
@@ -285,7 +289,7 @@ class PeerOnlyRouter:
                 late = record.deadline_s < now
                 if r in self.requests.patient:  # it waits as long as peers take such work at all
                     late = max(record.arrival_s, self.accepted_s) + self.config.slo_s[record.tier] < now
-                out += [on.Fail(self.requests.ids[r], TOO_LATE)] if late else self._offer(r, now)
+                out += self._fail(r, TOO_LATE) if late else self._offer(r, now)
         return out
 
     def waiting(self) -> int:
@@ -350,7 +354,7 @@ class PeerOnlyRouter:
             drawn = others[int(chance * len(others))]
         else:
             record.excluded_count = 1
-            return [on.Fail(self.requests.ids[r], NO_PROVIDER)] if now - record.offered_s >= DOWN_PATIENCE_S else []
+            return self._fail(r, NO_PROVIDER) if now - record.offered_s >= DOWN_PATIENCE_S else []
         record.excluded[len(asked)] = candidates[drawn]
         record.excluded_count += 1
         return [on.SendOffer(self.requests.ids[r], self.peers.ids[candidates[drawn]], self.requests.price(r))]

@@ -44,7 +44,7 @@ class SchedulerRunner:
         self.register(on.RunLocally, lambda run: self._run_on(run.request, 0))
         self.register(on.RunOnEngine, lambda run: self._run_on(run.request, run.engine))
         self.register(on.SendWork, lambda work: self._assign(work.request, Peer(work.peer)))
-        self.register(on.Fail, lambda fail: self._assign(fail.request, Failed(fail.reason)))
+        self.register(on.Fail, lambda fail: self._assign(fail.request, Failed(fail.reason, self.view.balance().free_micro)))
         self.register(on.Reject, lambda reject: self._assign(reject.request, Rejected(reject.reason, reject.retry_s)))
         self.register(on.CancelDuplicate, lambda cancel: self._assign(cancel.duplicate, Failed("no peer takes the duplicate")))
         self.register(on.Ignored, lambda ignored: metrics.ignored(ignored.reason))

@@ -43,6 +43,11 @@ class SchedulerView:
         account = self._scheduler.world.account[member]
         return Balance(account.credit_micro, account.stake_micro, account.unbonding_micro, account.escrow_micro)
 
+    def credit_after_purchases_micro(self) -> int:
+        """Return the credit that is free after the running purchases: in the open market, most of an escrow comes back."""
+        balance = self.balance()
+        return balance.free_micro + (balance.escrow_micro if self._scheduler.world.terms[0].payment_rule else 0)
+
     def balance_of(self, peer: str) -> tuple[int, int, int, int]:
         return self._scheduler.peers.balances(peer)
 
