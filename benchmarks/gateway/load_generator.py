@@ -17,6 +17,10 @@ WARM_UP_S, TIMEOUT_S = 0.5, 30.0
 MESSAGE = {"role": "user", "content": "Tell me in a few words what a market is, and why it needs prices. " * 2}
 CHAT = {"model": "mock", "messages": [MESSAGE], "max_tokens": 64, "temperature": 0.5}
 WHOLE, STREAMED = (orjson.dumps(CHAT | {"stream": stream}) for stream in (False, True))
+LARGE = orjson.dumps(CHAT | {"messages": [MESSAGE | {"content": MESSAGE["content"] * 7500}]})
+"""About 1 MB."""
+API_KEY = b"sk-benchmark"
+_HEADERS = [*JSON, (b"authorization", b"Bearer " + API_KEY)]
 
 
 class LoadError(RuntimeError):
@@ -27,7 +31,7 @@ async def _ask(client: HttpClient, url: str, body: bytes) -> list[float]:
     """Return the seconds from sending to each event of a stream, or to each piece of another answer."""
     start_s, times_s = time.perf_counter(), []
     try:
-        with await client.request("POST", f"{url}/v1/chat/completions", JSON, body, first_byte_timeout_s=TIMEOUT_S) as reply:
+        with await client.request("POST", f"{url}/v1/chat/completions", _HEADERS, body, first_byte_timeout_s=TIMEOUT_S) as reply:
             if reply.status != 200:
                 raise LoadError(f"{url}: answers {reply.status}: {await reply.body(1 << 16)!r}")
             async for chunk in reply:
@@ -37,13 +41,13 @@ async def _ask(client: HttpClient, url: str, body: bytes) -> list[float]:
     return times_s
 
 
-async def requests(url: str, pid: int, *, connections: int, seconds: float) -> dict[str, float]:
+async def requests(url: str, pid: int, *, connections: int, seconds: float, body: bytes = WHOLE) -> dict[str, float]:
     """Send requests without a pause; return their rate, their latency, and the CPU time of process `pid` for each."""
 
     async def keep_asking(until_s: float) -> list[float]:
         latencies_s: list[float] = []
         while not latencies_s or time.perf_counter() < until_s:
-            latencies_s.append((await _ask(client, url, WHOLE))[-1])
+            latencies_s.append((await _ask(client, url, body))[-1])
         return latencies_s
 
     async with HttpClient() as client:

@@ -1,6 +1,7 @@
 """Compares a node's CPU time per request with that of another checkout, such as the last release.
 
-Both nodes share one core and take turns under the same load. Each pair of processes gives one ratio, since processes differ.
+Both nodes share one core and take turns under the same load of a user with an API key.
+Each pair of processes gives one ratio, since processes differ.
 """
 
 import os
@@ -8,15 +9,20 @@ import statistics
 import tempfile
 from contextlib import ExitStack
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 
 import uvloop
 
-from benchmarks.gateway.load_generator import requests, streams
+from benchmarks.gateway.load_generator import API_KEY, LARGE, requests, streams
 from benchmarks.gateway.servers import CORES, engine, node, running
 from benchmarks.measure import ROOT, command_line, report, show, spread
 
-LOADS = {"whole": partial(requests, connections=32, seconds=0.3), "streamed": partial(streams, connections=64, waves=1)}
+LOADS = {
+    "whole": partial(requests, connections=32, seconds=0.3),
+    "streamed": partial(streams, connections=64, waves=1),
+    "1 MB": partial(requests, connections=4, seconds=1.0, body=LARGE),
+}
 
 
 def ratios_of_one_pair(url: str, other: Path, turns: int) -> dict[str, float]:
@@ -25,7 +31,8 @@ def ratios_of_one_pair(url: str, other: Path, turns: int) -> dict[str, float]:
         nodes = []
         for checkout in ROOT, other:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            command = node([url], folder, "engine.kind=vllm", "log.level=warning")
+            (folder / "keys").write_text(f"{sha256(API_KEY).hexdigest()} user - -\n", encoding="ascii")
+            command = node([url], folder, "engine.kind=vllm", "log.level=warning", f"api.keys_file={folder}/keys")
             nodes.append(stack.enter_context(running(command, "/ready", CORES[0], checkout=checkout)))
         ratios: dict[str, list[float]] = {name: [] for name in LOADS}
         for name, load in LOADS.items():

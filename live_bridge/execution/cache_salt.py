@@ -3,11 +3,13 @@
 A node never forwards a salt that it has received. It derives one from that salt, its sender and `node.key`.
 """
 
+from functools import lru_cache
 from hashlib import blake2b
 
 USER, PEER = "user", "peer"
 
 
+@lru_cache(4096)
 def derive_salt(secret: bytes, *parts: str | None) -> str:
     """Return a salt that shows nothing of `parts`, and that nobody without the secret can compute."""
     return blake2b(ascii(parts).encode(), key=secret, digest_size=16, person=b"cache_salt").hexdigest()

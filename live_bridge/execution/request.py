@@ -265,7 +265,8 @@ def with_fields(body: bytes, *fields: bytes) -> bytes:
 
 def with_new_field(body: bytes, field: bytes) -> bytes:
     """As `with_fields`, without parsing, for an object that is known to have fields and to lack this one."""
-    return _appended(body, field) if json.detect_encoding(body) == "utf-8" else with_fields(body, field)
+    is_utf8 = body.startswith(b'{"') or json.detect_encoding(body) == "utf-8"  # the first is quicker
+    return _appended(body, field) if is_utf8 else with_fields(body, field)
 
 
 def _appended(body: bytes, fields: bytes) -> bytes:
