@@ -23,9 +23,8 @@ def direct(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         pytest.skip(reason)
     folder = tmp_path_factory.mktemp("vllm")
     model = make_model(folder / "model", "--hidden", "128", "--layers", "2", "--context", "32768")
-    with serving(
-        model, folder / "engine.log", ["--load-format", "dummy", "--max-num-seqs", "8", "--scheduling-policy", "priority"]
-    ) as url:
+    args = ["--load-format", "dummy", "--max-num-seqs", "8", "--scheduling-policy", "priority", "--enable-prompt-tokens-details"]
+    with serving(model, folder / "engine.log", args) as url:
         yield url
 
 

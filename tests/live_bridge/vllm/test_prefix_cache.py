@@ -1,0 +1,37 @@
+"""Real vLLM caches a prompt only for its author, at the own engine and at a peer's."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from tests.live_bridge.api.test_prefix_cache import keys_file
+from tests.live_bridge.real_nodes import Engine, running_nodes, steady
+
+pytestmark = pytest.mark.live
+PROMPT_FIELDS = {
+    "/v1/chat/completions": lambda text: {"messages": [{"role": "user", "content": text}]},
+    "/v1/completions": lambda text: {"prompt": text},
+    "/v1/responses": lambda text: {"input": text, "max_output_tokens": 16, "store": False},
+    "/v1/messages": lambda text: {"messages": [{"role": "user", "content": text}]},
+}
+
+
+def cached_tokens(usage):
+    details = usage.get("prompt_tokens_details") or usage.get("input_tokens_details") or {}
+    return usage.get("cache_read_input_tokens") or details.get("cached_tokens") or 0
+
+
+async def test_only_its_author_finds_a_prompt_in_the_cache(direct, tmp_path):
+    async def cached(at, key, path):
+        body = {"model": "m", "max_tokens": 1} | PROMPT_FIELDS[path](f"{path}: " + "Our offer is 41,500. " * 60)
+        with await nodes.client.request("POST", nodes.urls[at] + path, [(b"x-api-key", key)], json.dumps(body).encode()) as reply:
+            return cached_tokens(json.loads(await reply.body(1 << 20))["usage"])
+
+    settings = steady() | {"api": {"keys_file": keys_file(tmp_path)}}
+    async with Engine(model="other") as other, running_nodes(tmp_path, [SimpleNamespace(url=direct), other], **settings) as nodes:
+        for at, place in enumerate(("own engine", "through a peer")):
+            for path in PROMPT_FIELDS:
+                first, guess, repetition = [await cached(at, key, path) for key in (b"first", b"other", b"second")]
+                print(f"{place}, {path}: first {first}, another user's copy {guess}, the author's repetition {repetition}")
+                assert first == guess == 0 < repetition
