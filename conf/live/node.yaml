@@ -55,7 +55,7 @@ engine:
   release: null                               # stop | sleep (vLLM's sleep mode; a fake engine wakes in its profile's start_s) | never; null = stop with a stop_command or scale_command, otherwise never
   start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
   stop_timeout_s: 120                         # s (wall clock) that a stop may take
-  silence_timeout_s: 60                       # s (wall clock) without an answer or a token after which the node restarts the engine
+  silence_timeout_s: 60                       # s (wall clock) without an answer or a token after which the node restarts the engine; its requests end after half of that
   release_after_idle_s: null                  # s without a request after which the engine is released; the next request starts it; null = the policy decides
   gpu: null                                   # any name; engines with the same one never run at once, and take turns as requests arrive
   max_turn_s: 30                              # s for which the engine admits requests while others wait for its gpu

@@ -32,8 +32,6 @@ DIGEST = re.compile(r"[0-9a-f]{64}")
 REVOKED = "revoked"
 OPERATOR = "operator"
 NEVER = "-"
-_COUNTED = "per_minute", "daily_tokens", "monthly_tokens"
-"""The limits of a key that are plain numbers."""
 
 
 class ApiKeysError(ValueError):
@@ -229,14 +227,23 @@ def with_shared_limits(keys: list[ApiKey]) -> list[ApiKey]:
         if key.is_valid_on(day):
             other = lowest.setdefault(key.name, key)
             if other is not key:
-                counts = {name: min(filter(None, (getattr(key, name), getattr(other, name))), default=0) for name in _COUNTED}
-                tokens = min(key, other, key=lambda one: one.tokens_per_minute or math.inf).tokens
-                lowest[key.name] = key._replace(tokens=tokens, **counts)
+                lowest[key.name] = key._replace(
+                    per_minute=_lowest(key.per_minute, other.per_minute),
+                    tokens=min(key, other, key=lambda one: one.tokens_per_minute or math.inf).tokens,
+                    daily_tokens=_lowest(key.daily_tokens, other.daily_tokens),
+                    monthly_tokens=_lowest(key.monthly_tokens, other.monthly_tokens),
+                )
     shared = []
     for key in keys:
         limits = lowest.get(key.name, key)
-        shared.append(key if limits is key else key._replace(**{name: getattr(limits, name) for name in ("tokens", *_COUNTED)}))
+        rates = key._replace(per_minute=limits.per_minute, tokens=limits.tokens)
+        shared.append(rates._replace(daily_tokens=limits.daily_tokens, monthly_tokens=limits.monthly_tokens))
     return shared
+
+
+def _lowest(*limits: int) -> int:
+    """0 is no limit."""
+    return min(filter(None, limits), default=0)
 
 
 def read(text: str, source: str, tiers: Collection[str] = TIER_NAMES) -> list[ApiKey]:

@@ -75,8 +75,8 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     if facts and user and user.has_budget:
         try:
             await handler.hold_budget(request, user, handler.parse_with_tier(sent, user, 0))
-        except BadRequestError as error:
-            handler.refuse(request, response, user, facts, error)
+        except BadRequestError as refusal:
+            handler.refuse(request, response, user, facts, refusal)
             return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = facts.prompt + facts.most if facts else 0

@@ -262,20 +262,16 @@ class Connection(asyncio.Protocol):
                 self._parser.feed(data[start : start + SLICE_BYTES])
                 if self._arriving or self._parser.in_body:
                     self._count_body()
-            if self._has_key is None and self._response is None and self._is_large:
+            if self._parser.in_body and self._has_key is None and self._response is None:
                 self._check_head()
         except Refusal as refusal:
             self._reject(refusal)
         if self._response is None and not self._discarding:
             self._await_client()
 
-    @property
-    def _is_large(self) -> bool:
-        return max(self._parser.body_bytes, self._parser.content_length) > SLICE_BYTES
-
     def _check_head(self) -> None:
         """Decide whether to wait for the rest of a large body. Raises Refusal."""
-        if self._parser.in_body:
+        if max(self._parser.body_bytes, self._parser.content_length) > SLICE_BYTES:
             self._set_arriving(0)
             self._has_key = self.server.check_head(self._parser.path, self._parser.headers)
             self._count_body()

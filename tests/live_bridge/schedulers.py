@@ -107,6 +107,7 @@ def memory_books(**options: Any) -> Books:
 def context(overrides: dict[str, Any] | None = None, **parts: Any) -> NodeContext:
     """The default settings with `overrides`, the given parts, and mocks for the others."""
     mocks = {field.name: Mock(draining=False) for field in fields(NodeContext) if field.default is MISSING}
+    mocks["identity"].seed = bytes(32)
     return NodeContext(**mocks | {"settings": node_settings(None, overrides or {})} | parts)
 
 

@@ -3,6 +3,7 @@
 import json
 from hashlib import sha256
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 
@@ -62,7 +63,8 @@ async def test_a_decision_reaches_the_engine_without_a_priority_field_and_no_che
         for path, status in ("/v1/decisions", 200), ("/checkpoint/prepare", 403), ("/v1/fault_tolerance/apply", 403):
             with await own.client.request("POST", own.url + path, [(b"x-api-key", b"ample")], body) as reply:
                 assert reply.status == status
-        assert (own.engines[0].asked[-1].path, own.engines[0].asked[-1].body) == ("/v1/decisions", body)
+        assert own.engines[0].asked[-1].path == "/v1/decisions"
+        assert json.loads(own.engines[0].asked[-1].body) == json.loads(body) | {"cache_salt": ANY}
 
 
 def test_judges_read_a_message() -> None:

@@ -69,7 +69,7 @@ def test_keys_are_listed_and_removed_by_name_or_id_and_other_lines_stay(tmp_path
     file.chmod(0o640)
     assert command(["keys", "list", "--file", str(file)]) == 0
     rows = [line.split() for line in capsys.readouterr().out.splitlines()[1:]]
-    assert rows[1] == ["bob", digest("c")[:8], "user", "2030-01-01", "flex", "60", "500"]
+    assert rows[1] == ["bob", digest("c")[:8], "user", "2030-01-01", "flex", "60", "500", "-", "-"]
     assert [row[3] for row in rows] == ["-", "2030-01-01", "revoked"]
     assert command(["keys", "remove", "ann", "--file", str(file)]) == 0
     assert (file.read_bytes().decode(), file.stat().st_mode & 0o777) == (other, 0o640)

@@ -33,7 +33,7 @@ def reply(path: str, body: bytes, own: str = "aaa") -> bytes:
     ],
 )
 async def test_an_answer_fails_only_where_that_of_the_own_engine_passes(text: str, own: str, status: int, verdict: str) -> None:
-    async def post(path: str, body: bytes) -> tuple[int, bytes]:
+    async def post(path: str, body: bytes, *, is_private=False) -> tuple[int, bytes]:
         return status, reply(path, body, own)
 
     audits = ModelAudits(context(), Mock(post=post), Mock())
@@ -42,7 +42,7 @@ async def test_an_answer_fails_only_where_that_of_the_own_engine_passes(text: st
 
 
 async def test_an_aborted_answer_of_the_own_engine_convicts_nobody() -> None:
-    async def post(path: str, body: bytes) -> tuple[int, bytes]:
+    async def post(path: str, body: bytes, *, is_private=False) -> tuple[int, bytes]:
         return 200, reply(path, body, "a").replace(b'"text"', b'"finish_reason":"abort","text"')
 
     audits = ModelAudits(context(), Mock(post=post), Mock())

@@ -122,7 +122,7 @@ class FakePeerClient:
             raise PeerUnavailableError("peer: is silent")  # which is survived
         return 200, {"accept": True}
 
-    async def stream(self, peer: str, path: str, body: bytes, patience_s: float, idle_timeout_s: float) -> Any:
+    async def stream(self, peer: str, path: str, body: bytes, *limits: Any) -> Any:
         assert self.reply is not None
         return await self.reply()
 
