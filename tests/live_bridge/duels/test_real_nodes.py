@@ -188,11 +188,12 @@ def by_turn(first: Script | None, second: Script | None) -> Script:
 
     On a busy machine the second copy overtakes the user's own, though rarely.
     """
-    seen: Counter[bytes] = Counter()
+    seen: Counter[str] = Counter()
 
     async def script(request: Any, response: Any) -> None:
-        seen[request.body] += 1
-        chosen = {1: first, 2: second}.get(seen[request.body])
+        asked = str(json.loads(request.body) | {"cache_salt": ""})  # each seller sets its own
+        seen[asked] += 1
+        chosen = {1: first, 2: second}.get(seen[asked])
         await (chosen or honest(1))(request, response)
 
     return script
