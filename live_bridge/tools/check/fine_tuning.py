@@ -308,6 +308,8 @@ def _complete_card(policy: Path, rent_factor: float) -> dict[str, Any]:
     """Replace the training's advice, which rests on two episodes, and state the reward by which the policy is served and judged."""
     card = read_card(policy)
     card["config"]["env"]["reward"]["gpu_cost"] /= rent_factor
+    if bounds := card.get("observation", {}).get("ranges", {}).get("miss_worth"):  # it was chosen at the true rent, too
+        bounds[1] = round(1.0 / (1.0 + (1.0 / bounds[1] - 1.0) / rent_factor), 3)
     card.setdefault("training", {})["rent_factor"] = rent_factor
     reason = "live_bridge check trained it for this reserve, and reports whether it pays"
     card["advice"] = {"policy": "this policy", "reserve": FALLBACK, "reason": reason}

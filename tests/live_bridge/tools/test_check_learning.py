@@ -23,6 +23,7 @@ from live_bridge.tools.check.steps import Steps
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.tools import gpu_host
 from tests.live_bridge.tools.helpers import experiment, samples, steps_taken, summary_of
+from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
 
 
 @pytest.mark.parametrize(
@@ -126,6 +127,13 @@ async def test_training_resumes_and_the_best_control_runs_in_rotation(tmp_path, 
 
 
 @pytest.mark.long
+def test_the_card_of_a_candidate_with_a_higher_rent_covers_the_true_one(tmp_path):
+    card = read_card(folder_of("ppo_waves"))
+    card["observation"]["ranges"]["miss_worth"] = [0.4, 0.4]  # a miss is worth 10 / 1.5 s of the engine, and truly 10 s
+    (tmp_path / CARD_FILE).write_text(yaml.safe_dump(card))
+    assert fine_tuning._complete_card(tmp_path, 1.5)["observation"]["ranges"]["miss_worth"] == [0.4, 0.5]
+
+
 def test_a_missing_torch_is_reported_before_a_launch(tmp_path, monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "torch", None)
     assert cli.main(["check", "--profiles=l4_qwen3_8b", "--dry-run", f"--out={tmp_path}"]) == 2
