@@ -61,7 +61,7 @@ async def as_vllm(request: Request, response: Response) -> None:
     def answer(tokens: tuple[str, ...], numbers: range, part: bool) -> dict[str, Any]:
         content = chat_choice(asked, tokens, part) if chat else text_choice(asked, tokens)
         choices = [{"index": k, "finish_reason": None if part and tokens[0] else "stop"} | content for k in numbers]
-        seen = {name: value for name, value in asked.items() if name != "stream_options"}  # the node asks for more
+        seen = {name: value for name, value in asked.items() if name not in ("stream_options", "cache_salt")}  # the node sets them
         return head | {"choices": choices, "kv_transfer_params": None, "asked": seen}
 
     numbers = range(asked.get("n") or 1)
