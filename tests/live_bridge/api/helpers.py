@@ -1,6 +1,7 @@
 """What tests of the API share: an engine that answers as vLLM does, the official client, and jobs that fail."""
 
 import json
+from hashlib import sha256
 from typing import Any
 
 from openai import AsyncOpenAI
@@ -18,6 +19,15 @@ MESSAGES = [{"role": "system", "content": "Kurz."}, {"role": "user", "content": 
 TOKENS = ("Ich", " heiße", " Ωλ🙂", "")
 USAGE = {"prompt_tokens": 9, "completion_tokens": 4, "total_tokens": 13, "prompt_tokens_details": None}
 TOOLS = {"tools": [{"type": "function", "function": {"name": "look_up"}}]}
+
+
+KEYS = {"first": "annabel", "second": "annabel", "other": "bob"}
+
+
+def keys_file(folder):
+    file = folder / "keys"
+    file.write_text("".join(f"{sha256(key.encode()).hexdigest()} {name} - -\n" for key, name in KEYS.items()))
+    return str(file)
 
 
 def logprob(token: str) -> dict[str, Any]:

@@ -2,22 +2,14 @@
 
 import json
 import signal
-from hashlib import sha256
 
 import pytest
 
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.execution.conversations import Conversations
 from live_bridge.execution.request import GENERATING, PATHS, READING
+from tests.live_bridge.api.helpers import KEYS, keys_file
 from tests.live_bridge.real_nodes import Engine, running_nodes, steady
-
-KEYS = {"first": "annabel", "second": "annabel", "other": "bob"}
-
-
-def keys_file(folder):
-    file = folder / "keys"
-    file.write_text("".join(f"{sha256(key.encode()).hexdigest()} {name} - -\n" for key, name in KEYS.items()))
-    return str(file)
 
 
 async def salt_at(engine, nodes, key, at=0, **body):

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.live_bridge.api.test_prefix_cache import keys_file
+from tests.live_bridge.api.helpers import keys_file
 from tests.live_bridge.real_nodes import Engine, running_nodes, steady
 
 pytestmark = pytest.mark.live
