@@ -16,15 +16,19 @@ from tests.live_bridge.vllm.servers import PATIENCE_S, ROOT, make_model, reason_
 
 
 @pytest.fixture(scope="session")
-def direct(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """URL of a vLLM server with a small random model."""
+def tiny_model(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Folder of a small model without weights."""
     reason = reason_to_skip()
     if reason is not None:
         pytest.skip(reason)
-    folder = tmp_path_factory.mktemp("vllm")
-    model = make_model(folder / "model", "--hidden", "128", "--layers", "2", "--context", "32768")
-    args = ["--load-format", "dummy", "--max-num-seqs", "8", "--scheduling-policy", "priority", "--enable-prompt-tokens-details"]
-    with serving(model, folder / "engine.log", args) as url:
+    return make_model(tmp_path_factory.mktemp("tiny") / "model", "--hidden", "128", "--layers", "2", "--context", "32768")
+
+
+@pytest.fixture(scope="session")
+def direct(tiny_model: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """URL of a vLLM server with a small random model."""
+    args = ["--load-format", "dummy", "--max-num-seqs", "8", "--scheduling-policy", "priority"]
+    with serving(tiny_model, tmp_path_factory.mktemp("vllm") / "engine.log", args) as url:
         yield url
 
 

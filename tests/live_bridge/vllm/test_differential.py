@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -126,6 +127,7 @@ def vllm(model: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list
 
 
 def parsed(text: str) -> Any:
+    text = re.sub(r"<dict of \d+ items>", "<dict>", text)  # an error counts the request's fields, and a seller adds its cache salt
     try:
         return json.loads(text, object_hook=lambda fields: fields | dict.fromkeys(VARYING & fields.keys()))
     except ValueError:

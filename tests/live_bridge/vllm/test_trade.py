@@ -1,6 +1,5 @@
 """Two nodes trade, each in front of a real vLLM."""
 
-from pathlib import Path
 from types import SimpleNamespace
 
 import openai
@@ -14,11 +13,9 @@ pytestmark = pytest.mark.live
 
 
 @pytest.fixture
-def short(direct, tmp_path):
+def short(tiny_model, tmp_path):
     """URL of a second server of the model, whose context is too short for the test's requests."""
-    with openai.OpenAI(base_url=f"{direct}/v1", api_key="none") as client:
-        model = Path(client.models.list().data[0].root)
-    with serving(model, tmp_path / "short.log", ["--load-format", "dummy", "--max-model-len", "64"]) as url:
+    with serving(tiny_model, tmp_path / "short.log", ["--load-format", "dummy", "--max-model-len", "64"]) as url:
         yield url
 
 
