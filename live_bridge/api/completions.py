@@ -74,20 +74,12 @@ def _counted_prompt(job: InFlightRequest) -> int:
     return min(tokens, max(bounds.prompt.limit, plain_limit) if bounds.has_unseen_prompt else plain_limit)
 
 
-def _charge(outcome: RequestOutcome, job: InFlightRequest) -> None:
-    """Note that a request was served, and with how many tokens."""
-    outcome.is_served = True
-    if job.path not in TOKENIZING:
-        outcome.prompt_tokens = _counted_prompt(job)
-        outcome.output_tokens = job.tokens or job.attempt.text_tokens
-
-
 def _unused(job: InFlightRequest, outcome: RequestOutcome) -> int:
     """Return how many of the tokens that a request has reserved it did not use."""
     facts = job.facts
     if not outcome.is_served:
         return facts.prompt + facts.most
-    if outcome.result == CANCELLED and not facts.stream:  # nobody knows how much was computed
+    if outcome.result == CANCELLED and not facts.stream:  # its tokens are only estimated
         return 0
     if facts.needs_store and not job.tokens:  # it runs in the background
         return 0
@@ -396,7 +388,7 @@ class CompletionsHandler:
         )
         outcome.latency_s = self._runner.clock.now() - job.arrived_s
         if is_served(job, result):
-            _charge(outcome, job)
+            self._charge(outcome, job, self.sizer.made_tokens(job))
         outcome.unscheduled = "unscheduled"
         self._end(outcome)
 
@@ -417,6 +409,7 @@ class CompletionsHandler:
             result = SUCCESS
         latency_s = runner.clock.now() - job.arrived_s
         ttft_s = job.first_s - job.arrived_s if job.first_s else None
+        made_tokens = self.sizer.made_tokens(job)  # while its engine's load still includes it
         del runner.jobs[job.id]
         self._delegation_client.forget(job.id)
         job.sink = job.keep_alive = None
@@ -445,10 +438,17 @@ class CompletionsHandler:
         key = user.name if user else ""
         outcome = RequestOutcome(request, response, result, key, name, facts.tier, job, latency_s, ttft_s, is_slow=is_slow)
         if is_served(job, result) and not (self._has_refused_unanswered and not job.answerer):
-            _charge(outcome, job)
+            self._charge(outcome, job, made_tokens)
         if bucket:
             bucket.give_back(_unused(job, outcome))
         return outcome
+
+    def _charge(self, outcome: RequestOutcome, job: InFlightRequest, made_tokens: int) -> None:
+        """Note that a request was served, and with how many tokens."""
+        outcome.is_served = True
+        if job.path not in TOKENIZING:
+            outcome.prompt_tokens = _counted_prompt(job)
+            outcome.output_tokens = made_tokens
 
     def _explain_end(self, event: RequestFinished, job: InFlightRequest, result: str) -> None:
         """Tell the scheduler whether a request without a whole answer is a miss, and how much of it is demand."""

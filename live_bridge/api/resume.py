@@ -114,4 +114,7 @@ class ResumableWriter:
         job.body = self._body
         job.facts = self._facts
         first = next((attempt for attempt in job.attempts if attempt.is_answered), job.attempt)
-        job.attempt = replace(job.attempt, tokens=self._before + job.tokens, first_s=first.first_s)
+        before = self._before
+        if before and job.attempt.counted_after is not None:  # the earlier executions have only counted their events
+            before = sum(round(one.tokens * one.tokens_per_count) for one in job.attempts[:-1] if one.is_answered)
+        job.attempt = replace(job.attempt, tokens=before + job.tokens, first_s=first.first_s)

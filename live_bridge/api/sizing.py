@@ -13,13 +13,14 @@ from live_bridge.api.auth import api_key_in
 from live_bridge.engine.client import EngineClient
 from live_bridge.execution.attempt import CANCELLED
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import TOKENIZING, RequestInfo
+from live_bridge.execution.request import ROUTES, TOKENIZING, RequestInfo
 from live_bridge.execution.sizes import Size, SizeClass, SizeEstimator, Source
 from live_bridge.http.types import Request
 from live_bridge.identity import Identity
 from live_bridge.private_files import write_private
 from live_bridge.scheduler.events import DemandUnknown
 from live_bridge.scheduler.runner import SchedulerRunner
+from live_bridge.trade.billing import Pace
 from live_bridge.trade.bounds import UNSEEN_TOKENS
 from wwwserve.market.answer_lengths import SURVEY_S
 
@@ -101,13 +102,32 @@ class RequestSizer:
         """Estimate the tokens of an answer that has been stopped, over all its choices; -1 = unknown."""
         return math.ceil(self._progress(job, job.size) * job.facts.choices) if job.size else -1
 
+    def made_tokens(self, job: InFlightRequest) -> int:
+        """Return the output tokens of a request that has ended: by the engine's count, or else by its events or its time."""
+        attempt, facts = job.attempt, job.facts
+        if not facts.stream and attempt.outcome == CANCELLED and not (job.tokens or job.executor):
+            view, size = self._runner.view, job.size
+            step_s = max(view.present_step_s(job.engine), 1.0 / size.tokens_per_s if size else 0.0)
+            pace = Pace(view.prefill_s(job.engine, job.expected_prompt), step_s)
+            return min(pace.tokens_after(self._executed_s(job), facts.choices), self._max_tokens(job))
+        if not facts.stream or attempt.counted_after is not None or job.tokens <= 1:
+            return job.tokens or attempt.text_tokens or attempt.unseen_tokens
+        if job.executor:
+            return max(min(1 + round((job.tokens - 1) * attempt.tokens_per_count), self._max_tokens(job)), job.tokens)
+        return self._tokens(job)
+
+    def _max_tokens(self, job: InFlightRequest) -> int:
+        if not ROUTES[job.path][1]:  # it generates nothing
+            return 0
+        return job.facts.most if job.has_limit else (job.own_context or UNSEEN_TOKENS) * job.facts.choices
+
     def streamed_tokens(self, job: InFlightRequest) -> int:
         """Return the tokens of a stream. Without the engine's count, it gets the benefit of the event that was due next."""
         attempt = job.attempt
         if attempt.counted_after is not None or job.tokens <= 1:
             return job.tokens
         if job.executor:
-            per_event = float(max(attempt.event_tokens, 1))
+            per_event = attempt.tokens_per_count
         else:
             per_event = self._engine_client.engines.engine_of(job).traffic.progress.tokens_per_event(job)
         return round(per_event * (job.tokens + (0 if attempt.is_served else job.facts.choices)))

@@ -25,6 +25,8 @@ FIRST_RETRY_S, MAX_RETRY_S = 1.0, 300.0
 """Seconds after a failure, doubled with each further one. An engine that has served for the latter begins again."""
 FAILED_STOP_S = 5.0
 """Seconds for which an engine may go on answering after its stop command has failed."""
+FOREGROUND_S = 30.0
+"""Seconds after which a start command that still runs has started the machine, as `docker run` has."""
 MIN_PROBE_S, PROBES_PER_CHANGE = 0.05, 50
 """During a start or a stop, probes are this many seconds apart, or the time that it has taken over this number."""
 Tell = Callable[[str, int], None]
@@ -52,6 +54,7 @@ class EngineController:
         self._pursued = Wanted.RUNNING  # at the latest step
         self._action: asyncio.Task[UserError | None] | None = None  # the start or stop under way
         self._action_error: UserError | None = None
+        self._unconfirmed_start: tuple[asyncio.Task[UserError | None], float] | None = None  # with the time when it began
         self._cause = ""  # of the next stop and start, unless the scheduler has asked for them
         self._is_failing = False  # requests should not wait for it
         self._failed_starts = self.failed_stops = 0  # in a row
@@ -201,7 +204,7 @@ class EngineController:
                 self._fail(failure)
             self._enter(following, has_failed=failure is not None)
         elif self.observed is STARTING and self._action_error and self._may_enter(STARTING, finding):
-            self._act(self.driver.start)
+            self._start()
         self._stepped_s = self.monitor.probed_s
         if self.wanted is not Wanted.RELEASED and not self.provider.is_paused:
             self._report()
@@ -308,7 +311,7 @@ class EngineController:
             self.changes.last_start = self.changes.announce(
                 "starts", self._cause or self.provider.explain() or "it was not running"
             )
-            self._act(self.driver.start)
+            self._start()
         elif state is STOPPING:
             self.is_stopped_by_node = True
             if former is STARTING and (has_failed or took_s > self._overdue_s):
@@ -396,6 +399,11 @@ class EngineController:
         if error.__cause__:
             LOG.warning("engine %s: %s", self.settings.label, error.__cause__)
 
+    def _start(self) -> None:
+        self._act(self.driver.start)
+        if self._action is not None and not self._run_by.is_launched:
+            self._unconfirmed_start = self._action, self._clock.now()
+
     def _act(self, work: Callable[[], Awaitable[None]]) -> None:
         async def act() -> UserError | None:
             try:
@@ -448,9 +456,25 @@ class EngineController:
         """Add the time since the last call to the bill. In a dry run it is what the policy would have spent."""
         would_release = self._is_dry_run and bool(self.provider.node.withdrawn) and not self.provider.is_paused
         is_released = self.is_on_standby or would_release
+        now, cost_per_hour = self._clock.now(), self.settings.cost_per_hour
+        is_confirmed = self._unconfirmed_start is None
         self.meter.count(
-            self._clock.now(), self.settings.cost_per_hour, is_stopped=self.observed is STOPPED, is_released=is_released
+            now, cost_per_hour, is_stopped=self.observed is STOPPED, is_released=is_released, is_confirmed=is_confirmed
         )
+        if (ran_s := self._confirmed_s(now)) is not None:
+            self._unconfirmed_start = None
+            self.meter.confirm(ran_s, cost_per_hour)
+
+    def _confirmed_s(self, now: float) -> float | None:
+        """Return for how long the machine has run, once that shows. A cloud that refuses a start charges no rent."""
+        if self._unconfirmed_start is None:
+            return None
+        start, began_s = self._unconfirmed_start
+        if self.monitor.serves:  # even a command that has failed may have started it
+            return max(now - began_s, self.start_s or self.assumed_start_s)
+        if start.done():
+            return now - began_s if start.cancelled() or start.result() is None else None
+        return now - began_s if now - began_s > FOREGROUND_S else None
 
     # -- for the operator
 

@@ -14,7 +14,10 @@ class Wanted(Enum):
 
 
 class Observed(Enum):
-    """Set by the engine's controller. An engine costs money, and holds its GPU, in all states but STOPPED."""
+    """Set by the engine's controller. An engine costs money, and holds its GPU, in all states but STOPPED.
+
+    A start that is refused costs nothing.
+    """
 
     UNKNOWN = auto()  # before the first probe, and after a failed stop
     STOPPED = auto()

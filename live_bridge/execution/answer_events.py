@@ -18,7 +18,6 @@ from live_bridge.execution.aborts import AnswerAborted, abort_marker, has_aborte
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
-    BYTES_PER_TOKEN,
     KEEP_BYTES,
     LAST_USAGE,
     MESSAGES,
@@ -56,6 +55,10 @@ _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
 _QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamResponse.*'code': ([45]\d\d)}}", re.DOTALL)
 """In a stream of /v1/messages, vLLM fails to parse its own error, and sends an `internal_error` that quotes the end of it."""
+_SAMPLED_EVERY = 8
+"""Of the events of a stream, for the tokens in each."""
+_TOKEN = re.compile(r"\W?(?:[\u3040-\ud7a3]{1,4}|[^\W\d]{1,24})|\d{1,3}|\s?[^\w\s]+\s*|\s+")
+"""A word, a few characters of Chinese, Japanese or Korean, digits, signs or blanks. Common tokenizers join no two of these."""
 _STATUS_BY_TYPE = {
     "invalid_request_error": 400,
     "BadRequestError": 400,
@@ -153,6 +156,7 @@ class AnswerEvents:
         self._rest = bytearray()  # an event that is incomplete
         self._held = b""  # events before the first output
         self._since_s = time.monotonic()
+        self._samples = 0  # events in `attempt.event_tokens`
         self._used: dict[int, int] = {}  # tokens of each choice by the engine's count
         self._open: set[int] = set()  # choices that have begun, and have no finish reason yet
         self._ended: set[int] = set()  # choices that have had one; nothing opens them again
@@ -279,8 +283,8 @@ class AnswerEvents:
     def count(self, event: bytes, *, has_begun: bool = True) -> bytes:
         """Count the tokens of an event; return it as the client gets it. One that shows an abort only sets `error`."""
         # the role and the first token of each choice may have had events of their own
-        if self._attempt.tokens == 2 * self._choices - 1 and len(event) <= ERROR_BYTES:
-            self._attempt.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
+        if self._attempt.tokens == 2 * self._choices - 1 + _SAMPLED_EVERY * self._samples and not self._used:
+            self._sample(event)
         is_amid = self._open and self._choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
             self._attempt.tokens += not self._used
@@ -316,6 +320,11 @@ class AnswerEvents:
             event, self._closing = self._closing, event
             return event
         return self.release() + event if self._closing else event
+
+    def _sample(self, event: bytes) -> None:
+        text = _new_text(parse_json_or_none(_content(event))) if len(event) <= ERROR_BYTES else ""
+        self._samples += 1
+        self._attempt.event_tokens += (max(len(_TOKEN.findall(text)), 1) - self._attempt.event_tokens) / self._samples
 
     def _cost_comment(self, event: bytes) -> bytes:
         """Return the comment that goes before the last event of a bought answer: clients stop reading at that event."""
@@ -400,13 +409,15 @@ class AnswerEvents:
         return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
 
 
-def _text_bytes(content: Any) -> int:
-    """Return the size of the new text in a parsed event of any API."""
+def _new_text(content: Any) -> str:
+    """Return the text that a parsed event of any API adds."""
     match content:
+        case {"choices": [{"delta": {"tool_calls": [{"function": {"arguments": str(arguments)}}, *_]}}, *_]}:
+            return arguments
         case {"choices": [{"delta": delta} | {"text": delta}, *_]} | {"delta": delta}:
             texts = [text for name, text in delta.items() if name not in {"type", "role"}] if isinstance(delta, dict) else [delta]
-            return max((len(text.encode(errors="replace")) for text in texts if isinstance(text, str)), default=0)
-    return 0
+            return max((text for text in texts if isinstance(text, str)), key=len, default="")
+    return ""
 
 
 def _usage_alone(event: bytes) -> dict[str, Any]:

@@ -59,11 +59,12 @@ class Attempt:
     prompt_tokens: int = 0  # by the engine's count; 0 = unknown
     reported_cached: int | None = None  # prompt tokens that were cached, by the engine's count
     counted_after: int | None = None  # events before the engine's first count of tokens; until then, `tokens` counts events
-    event_tokens: int = 0  # in one event, judged by the length of its text; 0 = unknown
+    event_tokens: float = 0.0  # in one event, on average, judged by the text of some; 0 = unknown
     ended_choices: int = 0
     claimed_tokens: int = field(default=0, kw_only=True)  # by a peer's `usage`
     evident_tokens: int = field(default=0, kw_only=True)  # of those, as many as the size of its answer allows
     text_tokens: int = field(default=0, kw_only=True)  # by the text of a whole answer that has no `usage`
+    unseen_tokens: int = field(default=0, kw_only=True)  # that a peer had made of a whole answer when its client left
 
     # its failure
     failure: Failure | None = None
@@ -89,6 +90,11 @@ class Attempt:
             self.outcome = INTERRUPTED
         else:
             self.outcome = REJECTED if self.is_refusal else FAILED_BEFORE_OUTPUT
+
+    @property
+    def tokens_per_count(self) -> float:
+        """The tokens that each of `tokens` stands for."""
+        return max(self.event_tokens, 1.0) if self.counted_after is None else 1.0
 
     @property
     def peer(self) -> str:

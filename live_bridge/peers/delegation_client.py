@@ -17,6 +17,7 @@ from live_bridge.execution.aborts import AnswerAborted
 from live_bridge.execution.answer_events import AnswerError, check_whole
 from live_bridge.execution.assignment import Assignment, Failed
 from live_bridge.execution.attempt import (
+    CANCELLED,
     ENGINE_STOPPED,
     NO_RETRY,
     REQUEST_FAULT,
@@ -404,7 +405,7 @@ class DelegationClient:
             message["is_overflow" if job.is_overflow else "needs_peer"] = True
         order = self._order(job)
         if self._runner.terms.payment_rule:
-            message |= order.coverage().to_json()
+            message |= order.coverage().to_json() | {"samples": job.samples}
         if job.restricted:
             message["fields"] = sorted(job.restricted)[:MAX_NAMES]
         if self._runner.terms.quote_peers:
@@ -491,6 +492,10 @@ class DelegationClient:
             is_in_duel = attempt.outcome == SUCCESS and job.keep is not None and self._remaining_s(job) >= 0.0
             if is_in_duel and held and response.delivery:
                 self.delivered[job.id] = Side(peer, held.hold_id, response.delivery.digest)
+            if attempt.outcome == CANCELLED:
+                attempt.unseen_tokens = purchase.unseen_tokens(
+                    (time.monotonic() - attempt.started_s) * self._runner.clock.time_scale
+                )
             purchase.settle(attempt.outcome, is_in_duel=is_in_duel)
             if purchase.is_disputed and held:
                 self._metrics.refused("token_dispute")
@@ -541,7 +546,7 @@ class PeerResponse:
         self._attempt = job.attempt
 
     def progress(self) -> Progress:
-        return Progress(self._attempt.prompt_tokens, self._attempt.reported_cached, self.counted(), self._attempt.is_complete)
+        return Progress.of(self._attempt, self.counted(), self._attempt.unseen_tokens)
 
     def reported(self) -> int:
         return answer_tokens(self._whole) if self._stream is None else self._attempt.tokens

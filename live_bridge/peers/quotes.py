@@ -147,6 +147,7 @@ class QuoteExchange:
                 asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, details)
                 asked.is_only_here, asked.has_deadline = server.is_only_here(origin, offer), offer.has_deadline
                 asked.engines = server.engines_for(offer)
+                asked.sequences, asked.samples = offer.choices, offer.samples
                 asked.wants_congestion, asked.has_fixed_price = wants_congestion(offer), server.has_fixed_price(offer)
                 for command in runner.dispatch(asked):
                     if isinstance(command, Quote):

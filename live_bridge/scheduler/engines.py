@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from copy import copy
 from typing import Any
 
-from live_bridge.scheduler.events import EngineProgress
+from live_bridge.scheduler.events import EngineProgress, OfferReceived, QuoteRequested
 from live_bridge.scheduler.standing import counts_on_no_peer
 from live_bridge.scheduler.tables import OWN_MODEL, SELF, EngineLoadEstimate
 from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes, saturation
@@ -246,19 +246,27 @@ class OwnEngine:
         with self.at_market_cost():
             make_or_buy.record_sale(self.node, self.world.terms[0], bill_micro)
 
-    def price(self, record: Any, now: float, *, has_deadline: bool) -> tuple[payment.Rates, payment.Job, float]:
-        """Return the rates for a peer's request, its costs, and the part of its quote (misses) that they charge for."""
+    def price(self, record: Any, offer: OfferReceived | QuoteRequested, now: float) -> tuple[payment.Rates, payment.Job, float]:
+        """Return the rates for a peer's request, the costs of one sequence, and the part of its quote (misses) that they charge for.
+
+        Each of its sequences is priced like a request of its own.
+        """
         world, terms = self.world, self.world.terms[0]
+        record = copy(record)
+        record.prompt_tokens = math.ceil(record.prompt_tokens * offer.samples / offer.sequences)
+        record.forecast_tokens = math.ceil(record.forecast_tokens / offer.sequences)
         with self.at_market_cost():
             features = quotes.features_of(world, SELF, record, now)
             ask, surcharge = quotes.ask_for(world, SELF, record, features)
-            if not has_deadline:  # the time of its tier would cost a long answer as if it had the engine to itself
+            if not offer.has_deadline:  # the time of its tier would cost a long answer as if it had the engine to itself
                 alone_s = provider.forecast_alone(self.load.profile, record.prompt_tokens, record.forecast_tokens)
-                record = copy(record)
                 record.deadline_s = max(record.deadline_s, record.arrival_s + _BATCH_SLOWDOWN * alone_s)
             job = payment.job_of(terms, self.node, self.load.profile, record, features.cached_tokens)
             rates = self._rates(job, ask)
-        return rates, job, ask / payment.miss_price(terms) - surcharge
+        congestion = ask / payment.miss_price(terms) - surcharge
+        of_others = (offer.sequences - 1) * congestion
+        of_others = max(min(of_others, 1.0 - rates.fixed / payment.miss_price(terms)), 0.0)
+        return rates._replace(fixed=rates.fixed + of_others * payment.miss_price(terms)), job, congestion + of_others
 
     def usual_rates(self, slo_s: float) -> tuple[payment.Rates, int, int]:
         """Return the rates for a request like the recent ones of the least urgent tier, with its prompt and output tokens."""

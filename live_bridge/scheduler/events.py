@@ -89,6 +89,8 @@ class QuoteRequested:
     engines: Sequence[int] = ()  # as in RequestArrived
     wants_congestion: bool = False  # the buyer checks prices, so the answer also has `Congestion`
     has_fixed_price: bool = False  # the owner's, which charges no congestion
+    sequences: int = 1  # as in RequestArrived
+    samples: int = 1
 
 
 @dataclass(slots=True)
@@ -162,6 +164,8 @@ class OfferReceived:
     has_deadline: bool = True  # otherwise it is paid however late, and `remaining_s` only guides
     engines: Sequence[int] = ()  # as in RequestArrived
     needs_price: bool = False  # it brings no ask, so `Price` comes with `Accept`
+    sequences: int = 1  # as in RequestArrived
+    samples: int = 1
 
 
 @dataclass(slots=True)

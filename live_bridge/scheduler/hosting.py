@@ -46,7 +46,7 @@ class Hosting:
             cost = quotes.own_cost(engine.world, SELF, self.world.request[r], now)  # as for its own users
         out: list[on.Command] = []
         if cost < quotes.NO_QUOTE and self.config.terms.payment:
-            rates, job, charged = engine.price(self.world.request[r], now, has_deadline=asked.has_deadline)
+            rates, job, charged = engine.price(self.world.request[r], asked, now)
             out.append(on.Price(asked.request, [*rates], int(job.tokens.cached), job=job))
             if not asked.wants_congestion:
                 charged *= quotes.price_weight(engine.node)
@@ -88,7 +88,7 @@ class Hosting:
         record = w.request[r]
         out: list[on.Command] = []
         if offer.needs_price:
-            rates, job, _ = engine.price(record, now, has_deadline=offer.has_deadline)
+            rates, job, _ = engine.price(record, offer, now)
             out.append(on.Price(offer.request, [*rates], int(job.tokens.cached), job=job))
         record.state = RESERVED
         self.income[r] = w.terms[0].judge_fee_micro if offer.is_vote else self.requests.price(r)

@@ -14,11 +14,11 @@ from live_bridge.scheduler.tables import SELF
 from wwwserve.market import payment, protocol, standby
 from wwwserve.market.action import MASK_SIZE, TIERS
 from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
-from wwwserve.market.engine_model import decode_s
+from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.membership import ANY_MODEL, Member
 from wwwserve.market.observation import OBSERVATION_SIZE
-from wwwserve.market.provider import REFERENCE_BATCH, RELEASED, SERVING, has_place
+from wwwserve.market.provider import DRAINING, REFERENCE_BATCH, RELEASED, SERVING, has_place, local_queue_delay
 from wwwserve.market.quote_function import QuoteFunction
 
 
@@ -134,6 +134,23 @@ class SchedulerView:
         usual_s = decode_s(profile, *REFERENCE_BATCH)
         pace_s = usual_s if index is None else self._scheduler.world.row[index].pace_s or usual_s
         return float(decode_s(profile, 1, 0) * pace_s / usual_s)
+
+    def expected_pace(self, request: str, sequences: int) -> tuple[float, float]:
+        """Return the seconds until the first token of accepted work, and then for each token, at its engine's present load."""
+        slot = self._scheduler.slots[request]
+        engine, record = self._scheduler.placement.engine_of(slot), self._scheduler.world.request[slot]
+        load, profile = engine.load.record, engine.load.profile
+        first_s = local_queue_delay(engine.node, load, profile, record.tier) + prefill_s(profile, 0.0, record.prompt_tokens)
+        first_s += 0.0 if engine.node.power in (SERVING, DRAINING) else engine.node.start_s
+        kv_tokens = load.kv_tokens + record.prompt_tokens + record.forecast_tokens / 2
+        return float(first_s), float(decode_s(profile, load.running + sequences, kv_tokens))
+
+    def present_step_s(self, engine: int) -> float:
+        load = self._scheduler.engines[engine].load
+        return float(decode_s(load.profile, max(load.record.running, 1), load.record.kv_tokens))
+
+    def prefill_s(self, engine: int, tokens: int) -> float:
+        return float(prefill_s(self._scheduler.engines[engine].load.profile, 0.0, tokens))
 
     def is_at_risk(self, request: str) -> bool:
         return self._scheduler.market_router.is_at_risk(self._scheduler.slots[request])

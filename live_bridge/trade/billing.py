@@ -1,20 +1,52 @@
 """The bill for one execution. Buyer and seller both call `bill`, each with what it has seen. docs/networks.md has the table."""
 
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS, Attempt
 from live_bridge.trade.asks import MAX_NUMBER, Ask, Usage
-from live_bridge.trade.bounds import Bounds, Count
+from live_bridge.trade.bounds import UNSEEN_TOKENS, Bounds, Count
 from wwwserve.market.market_config import MICRO, MarketConfig
+
+MIN_STEP_S = 0.003
+"""No engine is believed to make unseen tokens faster."""
+_OVERDUE = 1.5
+"""An answer that has taken this multiple of the time for its longest length has stalled."""
 
 
 class Outcome(Enum):
     COMPLETE = auto()  # with the seller's signed receipt
     UNSIGNED = auto()  # complete, but the client hung up before the receipt arrived
     PARTIAL = auto()  # the client hung up, or the seller failed, after the first token
-    ABANDONED = auto()  # the client hung up while the seller started an engine, or worked on an answer that is not streamed
+    ABANDONED = auto()  # the client hung up while the seller started an engine, or before the first token of a whole answer
     NO_ANSWER = auto()
+
+
+class Pace(NamedTuple):
+    """The speed of an answer that is not streamed, in market seconds. A seller states it when it accepts the work."""
+
+    first_s: float  # until the first token
+    step_s: float
+
+    def tokens_after(self, elapsed_s: float, choices: int) -> int:
+        return int(max(elapsed_s - self.first_s, 0.0) / max(self.step_s, MIN_STEP_S)) * choices
+
+
+def read_pace(value: object) -> Pace | None:
+    """Parse that part of a peer's acceptance; None if it is absent or malformed."""
+    match value:
+        case [float(first_s), float(step_s)] if first_s >= 0.0:
+            return Pace(first_s, step_s)
+    return None
+
+
+def unseen_tokens(pace: Pace | None, bounds: Bounds, elapsed_s: float) -> int:
+    """Estimate what a seller has made of an answer that is not streamed. One that has stalled gets nothing for its time."""
+    if pace is None or bounds.is_streamed or bounds.max_tokens <= bounds.choices:
+        return 0
+    tokens = pace.tokens_after(elapsed_s, bounds.choices)
+    limit = UNSEEN_TOKENS * bounds.choices if bounds.is_unlimited else bounds.max_tokens
+    return min(tokens, limit) if tokens <= _OVERDUE * limit else 0
 
 
 class Progress(NamedTuple):
@@ -24,6 +56,12 @@ class Progress(NamedTuple):
     cached: int | None = None
     output: int = 0
     is_complete: bool = False  # a stream has had its last token
+    tokens_per_count: float = 1.0  # of `output`, by the text of the events
+    unseen: int = 0  # see `unseen_tokens`
+
+    @classmethod
+    def of(cls, attempt: Attempt, output: int, unseen: int) -> Self:
+        return cls(attempt.prompt_tokens, attempt.reported_cached, output, attempt.is_complete, attempt.tokens_per_count, unseen)
 
 
 class Bill(NamedTuple):
@@ -54,6 +92,9 @@ def bill(
     """
     outcome = _outcome(result, progress, has_unseen_work=starts_engine or (bool(ask.signature) and not bounds.is_streamed))
     usage = _checked_usage(ask, bounds, progress, answer)
+    if outcome is Outcome.ABANDONED and progress.unseen:
+        outcome = Outcome.PARTIAL
+        usage = usage._replace(output=progress.unseen)
     match outcome:
         case Outcome.COMPLETE | Outcome.UNSIGNED:
             amount_micro = ask.bill_micro(usage)
@@ -97,8 +138,8 @@ def _outcome(result: str, progress: Progress, *, has_unseen_work: bool) -> Outco
 def _checked_usage(ask: Ask, bounds: Bounds, progress: Progress, answer: Count | None) -> Usage:
     prompt = bounds.prompt.billed(progress.prompt) if progress.prompt else bounds.prompt.tokens
     output = progress.output
-    if output and bounds.is_streamed and not progress.prompt:  # the first token has an event of its own
-        output = 1 + (output - 1) * bounds.tokens_per_event
+    if output and bounds.is_streamed:  # the first token has an event of its own
+        output = 1 + round((output - 1) * max(progress.tokens_per_count, 1 if progress.prompt else bounds.tokens_per_event))
     if answer:
         output = answer.billed(output)
     if not bounds.is_unlimited:

@@ -75,6 +75,7 @@ class Bounds(NamedTuple):
     has_unseen_output: bool = False  # it generates text that the answer leaves out, such as reasoning
     textless_tokens: int = _SPECIAL_TOKENS  # of the answer, at most
     tokens_per_event: int = 1
+    choices: int = 1
 
 
 def count_dense_bytes(text: bytes) -> int:
@@ -120,6 +121,7 @@ def bounds_of(path: str, body: bytes, facts: RequestInfo, fields: frozenset[str]
         has_unseen_output=has_unseen_output,
         textless_tokens=textless_tokens,
         tokens_per_event=min(max(whole_number(request.get("stream_interval", 1)) or 1, 1), facts.most),
+        choices=facts.choices,
     )
 
 

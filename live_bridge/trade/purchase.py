@@ -11,7 +11,7 @@ from live_bridge.execution.job import NO_CREDIT, OVER_BUDGET
 from live_bridge.execution.request import BYTES_PER_TOKEN, RequestInfo
 from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow
 from live_bridge.trade.asks import Ask, Coverage, Usage, token_price
-from live_bridge.trade.billing import Bill, Outcome, Progress, bill
+from live_bridge.trade.billing import Bill, Outcome, Pace, Progress, bill, read_pace, unseen_tokens
 from live_bridge.trade.books import Trade
 from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.buyer import Buyer
@@ -52,6 +52,7 @@ class Purchase:
         self.starts_engine = False
         self._payment: Payment | None = None  # free work has none
         self._tab_terms: object = None
+        self._pace: Pace | None = None
         self._allowed_s = math.inf
         self.lacks_ledger = False  # it needs an escrow, and the ledger does not answer
         self.is_disputed = False
@@ -71,6 +72,7 @@ class Purchase:
         """Note the terms on which the seller has accepted the work."""
         self.starts_engine = reply.get("starts") is True
         self._tab_terms = reply.get("tab")
+        self._pace = read_pace(reply.get("pace"))
         self._claimed_micro = read_micro(reply.get(FIELD))
         if offer.get("has_deadline", True):
             self._allowed_s = offer["remaining_s"]
@@ -107,6 +109,9 @@ class Purchase:
         assert self.state is PurchaseState.HELD
         self.state = PurchaseState.RUNNING
         self._answer = answer
+
+    def unseen_tokens(self, elapsed_s: float) -> int:
+        return unseen_tokens(self._pace, self.bounds, elapsed_s)
 
     def cost_micro(self, *, with_standby: bool = False) -> int:
         """Return what is owed; for a running purchase, what would be if its answer were complete now."""

@@ -13,7 +13,7 @@ from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.wallet import verify_escrow
 from live_bridge.trade.asks import Ask, Offer
-from live_bridge.trade.billing import Outcome, Progress, bill, misses_deadline
+from live_bridge.trade.billing import Outcome, Pace, Progress, bill, misses_deadline, unseen_tokens
 from live_bridge.trade.books import Books, Trade
 from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.cashier import Cashier
@@ -56,6 +56,8 @@ class Sale:
         self.charge: Charge | None = None
         self.until_us = NEVER_US
         self.starts_engine = False
+        self.pace: Pace | None = None  # as stated to the buyer
+        self._started_us = 0
         self._ledger = ledger
         self._books = books
         self._max_fee_base_micro = max_fee_base_micro
@@ -89,8 +91,12 @@ class Sale:
         self.starts_engine = starts_engine
         self._model = model
         self._bounds = bounds
+        self._started_us = self._now_us()
         if self.offer.has_deadline:
-            self.until_us = self._now_us() + round(self.offer.remaining_s * 1e6)
+            self.until_us = self._started_us + round(self.offer.remaining_s * 1e6)
+
+    def unseen_tokens(self) -> int:
+        return unseen_tokens(self.pace, self._bounds, (self._now_us() - self._started_us) / 1e6) if self._bounds else 0
 
     def _now_us(self) -> int:
         return (self.claim or self._ledger).now_us()

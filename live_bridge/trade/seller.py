@@ -93,7 +93,15 @@ class Seller:
         return replace(ask, signature=self._identity.sign(_DOMAIN, self._payload(buyer, offer, ask)).hex())
 
     def _payload(self, buyer: str, offer: Offer, ask: Ask) -> bytes:
-        request = offer.id, offer.model, offer.tier, offer.prompt_tokens, offer.max_tokens, int(NO_LIMIT in offer.fields)
+        request: tuple[str | int, ...] = (
+            offer.id,
+            offer.model,
+            offer.tier,
+            offer.prompt_tokens,
+            offer.max_tokens,
+            int(NO_LIMIT in offer.fields),
+        )
+        request += offer.choices, offer.samples
         numbers = (float(number).hex() for number in (*ask.rates, ask.expires_s))
         incarnation = self._runner.config.incarnation  # the clock and the redeemed asks end with the process
         return canonical_bytes(incarnation, buyer, *request, *numbers, ask.max_micro, ask.cached_tokens, ask.max_prompt)
