@@ -1,5 +1,6 @@
 """What all parts of a running node share."""
 
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -32,3 +33,4 @@ class NodeContext:
     spawn: Callable[[Awaitable[object]], None]  # starts a background task whose errors are logged and counted
     reserve: ReserveModel | None = None  # as at the start
     tracer: Tracer = NO_TRACER
+    unix_s: Callable[[], float] = time.time  # for dates; a node's is a Calendar

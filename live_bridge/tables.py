@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 import math
 import sys
 from collections.abc import Sequence
@@ -29,6 +30,10 @@ def print_csv(rows: Sequence[Sequence[str]], *, has_byte_order_mark: bool) -> No
     if has_byte_order_mark:
         sys.stdout.write("\N{BYTE ORDER MARK}")
     csv.writer(sys.stdout, lineterminator="\n", quoting=csv.QUOTE_ALL).writerows(rows)
+
+
+def print_json(document: object) -> None:
+    print(json.dumps(document, indent=2, default=str))
 
 
 def format_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> str:

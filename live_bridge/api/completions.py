@@ -114,7 +114,7 @@ class CompletionsHandler:
         self._settings = node.settings
         self._secret = node.identity.seed
         self.owners = ResponseOwners(Path(node.settings.data_dir))
-        self._usage = UsageStore(Path(node.settings.data_dir), node.status.problems)
+        self._usage = UsageStore(Path(node.settings.data_dir), node.status.problems, node.unix_s)
         self.budgets = Budgets(self._usage)
         self._has_refused_unanswered = False
 
@@ -503,7 +503,10 @@ class CompletionsHandler:
             result, latency_s, outcome.ttft_s, slo_s, TIER_NAMES[tier], used, stream=stream, is_own_fault=is_at_fault
         )
         if used:
-            self._usage.add(used, key_result)
+            day = self._usage.add(used, key_result)
+            if used.is_served:
+                is_own_model = used.model in self._models.own
+                self._status.token_counts.add(day, used.prompt_tokens, used.completion_tokens, is_own_model=is_own_model)
 
     def _usage_of(self, outcome: RequestOutcome, executor: str) -> Usage:
         model = outcome.model

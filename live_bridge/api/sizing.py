@@ -106,12 +106,10 @@ class RequestSizer:
         """Return the output tokens of a request that has ended: by the engine's count, or else by its events or its time."""
         attempt, facts = job.attempt, job.facts
         if not facts.stream and attempt.outcome == CANCELLED and not (job.tokens or job.executor):
-            view, size = self._runner.view, job.size
-            step_s = max(view.present_step_s(job.engine), 1.0 / size.tokens_per_s if size else 0.0)
-            pace = Pace(view.prefill_s(job.engine, job.expected_prompt), step_s)
+            pace = Pace(*self._runner.view.present_pace(job.engine, job.expected_prompt))
             return min(pace.tokens_after(self._executed_s(job), facts.choices), self._max_tokens(job))
         if not facts.stream or attempt.counted_after is not None or job.tokens <= 1:
-            return job.tokens or attempt.text_tokens or attempt.unseen_tokens
+            return job.tokens or attempt.text_tokens or min(attempt.unseen_tokens, self._max_tokens(job))
         if job.executor:
             return max(min(1 + round((job.tokens - 1) * attempt.tokens_per_count), self._max_tokens(job)), job.tokens)
         return self._tokens(job)

@@ -6,12 +6,19 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import orjson
 
 from live_bridge.ledger.chain import ChainEntry, Genesis
-from live_bridge.ledger.transactions import FIRST_CONFIRM_SEQUENCE, LARGEST, Confirm, Line, Payout, Terms, decode
+from live_bridge.ledger.transactions import FIRST_CONFIRM_SEQUENCE, LARGEST, MAX_LINE_MICRO, Confirm, Line, Payout, Terms, decode
 from wwwserve.market.market_config import MICRO
 
 SignedBy = Callable[[str, int, int], Awaitable[list[ChainEntry]]]
 """See Store.signed_by."""
 _PAGE = 500
+LINE_DAYS = 62
+"""Of the founder's rent. A member owes at most about the rent of a host, for a month and the time that it takes to pay."""
+
+
+def default_line(initial_credit: float, cost_per_hour: float, credits_per_unit: float) -> float:
+    """Return the credits that a member may owe in an invite-only network whose founder states this rent."""
+    return min(max(LINE_DAYS * 24 * cost_per_hour * credits_per_unit, initial_credit), MAX_LINE_MICRO / MICRO)
 
 
 def format_credits(micro: int) -> str:
@@ -58,6 +65,7 @@ class CreditLines:
         self._genesis = genesis
         self._changes: Counter[str] = Counter()
         self.sequence = 0  # the latest of the ledger's key
+        self.removed_at: dict[str, int] = {}  # that of each member's latest change of 0, by which the keeper records a removal
 
     def add(self, change: Line) -> None:
         self._changes[change.member] += change.change_micro
@@ -71,6 +79,11 @@ class CreditLines:
             terms = _terms(entry)
             if isinstance(terms, Line):
                 self.add(terms)
+                if not terms.change_micro:
+                    self.removed_at[terms.member] = entry.sequence
+
+    def has_changed(self, account: str) -> bool:
+        return account in self._changes
 
     def line_micro(self, account: str) -> int:
         return self._genesis.initial_credit_micro + self._changes[account]

@@ -75,3 +75,24 @@ class SteadyClock:
             if self._contradiction:
                 raise StoreError(self._contradiction)
             await asyncio.sleep(0.05)
+
+
+class Calendar:
+    """The Unix time by which a node dates its usage and its books, so that both have the days of its statement."""
+
+    def __init__(self) -> None:
+        self._own = SteadyClock(time.time)
+        self._ledger_s: Callable[[], float] | None = None
+        self._is_trusted = False
+
+    def follow(self, ledger_s: Callable[[], float] | None, *, is_trusted: bool = False) -> None:
+        """A stranger's ledger is only a witness."""
+        self._ledger_s = ledger_s
+        self._is_trusted = is_trusted
+
+    def __call__(self) -> float:
+        if self._ledger_s and self._is_trusted:
+            return self._ledger_s()
+        if self._ledger_s:
+            self._own.witness(self._ledger_s())
+        return self._own()

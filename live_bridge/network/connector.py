@@ -24,6 +24,8 @@ from live_bridge.identity import IdentityError
 from live_bridge.ledger.chain import MICROSECONDS, ChainError
 from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.credit import CreditLines
+from live_bridge.ledger.local import LocalLedger
+from live_bridge.ledger.steady_clock import Calendar
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.retry import Retrier, report_clone
@@ -39,6 +41,7 @@ from live_bridge.peers.messenger import Messenger
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.quotes import QUOTE, QuoteExchange
 from live_bridge.peers.signing import CLAIM
+from live_bridge.peers.use import UseExchange
 from live_bridge.peers.vouchers import CLEAR, TABS, VOUCHERS, VoucherExchange
 from live_bridge.scheduler.events import GossipRound, MoveStake
 from live_bridge.trade.accountant import Accountant
@@ -81,6 +84,8 @@ class LocalParts:
     storage_is_open: asyncio.Event
     accountant: Accountant
     rate: RateFollower
+    calendar: Calendar
+    uses: UseExchange
     background: Collection[asyncio.Future[object]]  # the running tasks of `NodeContext.spawn`
 
 
@@ -181,6 +186,8 @@ class NetworkConnector:
         if not self._parts.storage_is_open.is_set():
             self._retrier.start_is_over.set()
             await self._parts.storage_is_open.wait()
+        if self.network:
+            self.network.remember_members(self._parts.books, self._parts.uses)
         self._absent = [] if self.network or self._is_closed else load_known_peers(self._data_dir)
         self._clones = UrlCloneCheck(self._node, self._parts.client, self._address_policy)
         try:
@@ -229,6 +236,8 @@ class NetworkConnector:
         ledger = self.ledger.ledger
         if self.network and shared:
             self.cashier = parts.delegation_client.buyer.cashier = Cashier(node, parts.books, ledger, self.network.uses_vouchers)
+        is_trusted = self.cashier is not None or isinstance(ledger, LocalLedger)
+        parts.calendar.follow(lambda: ledger.genesis.unix_s(ledger.now_us()), is_trusted=is_trusted)
         self.wallet = Wallet(ledger, node.identity, ttl_s, partial(record_receipt, node, cashier=self.cashier), node.spawn)
         if self.cashier and isinstance(ledger, LedgerClient):
             self._clearing = Clearing(node.identity.id, self.cashier, self.wallet, ledger)
@@ -455,6 +464,7 @@ class NetworkConnector:
                 await asyncio.wait_for(self._leave_ledger(network), 3 * SETTLING_S)
         outcome = await network.finish_leave()
         await self._parts.accountant.save()
+        self._parts.calendar.follow(None)
         self._report_left()
         return outcome
 

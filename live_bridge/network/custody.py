@@ -17,17 +17,19 @@ from live_bridge.ledger.audit import AuditFailure
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, genesis_entry, read_genesis
 from live_bridge.ledger.client import read_entries, read_json
 from live_bridge.ledger.copies import sync_file
-from live_bridge.ledger.credit import CreditLines
+from live_bridge.ledger.credit import CreditLines, format_credits
 from live_bridge.ledger.local import LocalLedger, open_ledger
 from live_bridge.ledger.own_ledger import FILE, KEY
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.store import StoreError
+from live_bridge.ledger.transactions import Line, TransactionSigner
 from live_bridge.network.approvals import VoucherApprovals
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.mesh import Mesh
 from live_bridge.network.replica import Replica
 from live_bridge.node.factory import ledger_error
 from live_bridge.private_files import write_private
+from live_bridge.trade.debts import format_money
 
 LEDGER_KEY = "/members/v1/ledger-key"
 _FOLLOW_S = 0.5
@@ -45,6 +47,7 @@ class Custody:
         self.copy: Replica | None = None
         self.ledger: LocalLedger | None = None
         self.api: LedgerApi | None = None
+        self._granted: set[str] = set()  # members whose line is known to be set
         self.approvals = VoucherApprovals(mesh)
 
     @property
@@ -124,13 +127,41 @@ class Custody:
         rate.save(self._data_dir)
         self.ledger.rate = rate
 
-    async def owed_micro(self, member: str) -> int:
-        """Return what a member is owed by the keeper's own ledger; negative for a debt."""
+    async def record_removal(self, member: str) -> int:
+        """Note in the journal in which order members have left. Return what this one is owed; negative for a debt."""
         assert self.ledger is not None
-        lines = CreditLines(self.genesis)
-        await lines.read(self.ledger.store.signed_by)
-        balances = (await self.ledger.accounts()).get(member)
-        return sum(balances) - lines.minted_micro(member) if balances else 0
+        ledger, lines = self.ledger, CreditLines(self.genesis)
+        await lines.read(ledger.store.signed_by)
+        balances = (await ledger.accounts()).get(member)
+        if not balances:
+            return 0
+        with suppress(StoreError):
+            await ledger.submit(TransactionSigner(ledger.identity, ledger.domain, lines.sequence).write(Line(member, 0)))
+        return sum(balances) - lines.minted_micro(member)
+
+    async def grant_lines(self) -> None:
+        """On the keeper, raise the line of each new member to the network's default, once it has an account."""
+        ledger, roster = self.ledger, self._mesh.roster
+        if ledger is None or roster.line is None or roster.members.keys() <= self._granted:
+            return
+        lines, accounts = CreditLines(self.genesis), await ledger.accounts()
+        with suppress(StoreError):  # the next round tries again, also if another line has changed at the same time
+            for member in sorted((roster.members.keys() - self._granted) & accounts.keys()):
+                await lines.read(ledger.store.signed_by)
+                signer = TransactionSigner(ledger.identity, ledger.domain, lines.sequence)
+                change = Line(member, roster.line.micro - lines.line_micro(member))
+                if lines.has_changed(member) or (await ledger.submit(signer.write(change))).accepted:
+                    self._granted.add(member)
+
+    def describe_new_line(self) -> str:
+        if self.ledger is None:
+            raise UserError("the ledger is not open")
+        line, rate = self._mesh.roster.line, self.ledger.rate.credits_per_unit
+        micro = line.micro if line else self.genesis.initial_credit_micro
+        return (
+            f"the new member may owe up to {format_money(micro, rate)} in the currency of cost_per_hour "
+            f"({format_credits(micro)} credits); to change that once it has joined, run `live_bridge ledger line MEMBER CREDITS`"
+        )
 
     async def _open(self) -> LocalLedger:
         roster, settings, key = self._mesh.roster, self._node.settings, self._data_dir / KEY
@@ -157,6 +188,7 @@ class Custody:
     async def close(self) -> None:
         follower, ledger = self._follower, self.ledger
         self._follower = self.ledger = self.api = None
+        self._granted.clear()
         if follower:
             follower.cancel()
             await asyncio.wait([follower])

@@ -16,8 +16,10 @@ from live_bridge.config import LEFT_FILE, NETWORK_FILE, TERMS_FILE, is_pool, loa
 from live_bridge.errors import SettingsError, UserError
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.ledger.chain import ChainError
+from live_bridge.ledger.credit import default_line
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.own_ledger import KEY
+from live_bridge.ledger.rate import own_rate
 from live_bridge.ledger.replacement import make_way_for_settings
 from live_bridge.ledger.store import StoreError
 from live_bridge.network import handshake
@@ -25,14 +27,15 @@ from live_bridge.network.invites import ASK_AGAIN, Token, digest
 from live_bridge.network.leaving import archive_network, has_left
 from live_bridge.network.mesh import locate
 from live_bridge.network.retry import MAX_BACKOFF_S
-from live_bridge.network.roster import NEWER_TERMS, Grant, Member, Roster
+from live_bridge.network.roster import NEWER_TERMS, DefaultLine, Grant, Member, Roster
 from live_bridge.node.factory import ledger_error, prepare_data_dir
 from live_bridge.node_plan import NodePlan
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError, parse
 from live_bridge.private_files import write_private
 from wwwserve.conf import ConfigError, read_yaml
-from wwwserve.market.market_config import MarketConfig
+from wwwserve.games import OPEN
+from wwwserve.market.market_config import MICRO, MarketConfig
 
 _LOG = logging.getLogger(__name__)
 _DRAFT_KEY = "joining.key"
@@ -219,6 +222,16 @@ def allows_vouchers(terms: MarketConfig) -> bool:
     return not (terms.duel_rate or is_pool(terms))
 
 
+def _default_line(founder: Identity, settings: NodePlan) -> DefaultLine | None:
+    """Follow the founder's rent, unless it states none, credits pay no rent in its market, or that has its own initial credit."""
+    initial_credit = settings.terms.initial_credit
+    if not (settings.is_cost_stated and settings.terms.payment) or initial_credit != load_terms(OPEN.market).initial_credit:
+        return None
+    rent = sum(one.engine.cost_per_hour for one in settings.per_engine())
+    line = round(default_line(initial_credit, rent, own_rate(settings, with_policy=False)))
+    return DefaultLine.sign(founder, line * MICRO) if line > initial_credit else None
+
+
 def _found(identity: Identity, settings: NodePlan) -> Roster:
     terms = settings.terms
     roster = Roster(
@@ -227,6 +240,7 @@ def _found(identity: Identity, settings: NodePlan) -> Roster:
         time_scale=settings.time_scale,
         members={identity.id: entry_of(settings)},
         grants=[Grant.sign(identity, "")],
+        line=_default_line(identity, settings),
     )
     return roster.amended(identity, vouchers=roster.permit_vouchers(identity) if allows_vouchers(terms) else "")
 

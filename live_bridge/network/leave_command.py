@@ -11,8 +11,7 @@ from live_bridge.errors import UserError
 from live_bridge.identity import load
 from live_bridge.ledger.chain import Genesis, read_genesis
 from live_bridge.ledger.copies import copy_path, describe_age
-from live_bridge.ledger.credit import CreditLines, format_credits
-from live_bridge.ledger.local import with_unbonded_stake
+from live_bridge.ledger.credit import format_credits
 from live_bridge.ledger.rate import stored_rate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
@@ -22,7 +21,9 @@ from live_bridge.network.roster import Roster
 from live_bridge.node import control
 from live_bridge.tables import printable
 from live_bridge.trade.books import Books
-from live_bridge.trade.debts import format_money, plan_payments
+from live_bridge.trade.debts import Payment, format_money, plan_payments, read_debts
+from live_bridge.trade.settlement import former_accounts, partners_of
+from live_bridge.trade.statement import LAST_DAY, Journal, read_store
 
 
 async def leave(data_dir: Path) -> None:
@@ -47,11 +48,13 @@ async def leave(data_dir: Path) -> None:
     sys.stdout.write("\n".join(lines) + "\n")
 
 
-async def _owed_by_account(store: SqliteStore, genesis: Genesis) -> dict[str, int]:
-    head, rows, _ = await store.holdings(0)
-    lines = CreditLines(genesis)
-    await lines.read(store.signed_by)
-    return {account: sum(held) - lines.minted_micro(account) for account, held in with_unbonded_stake(rows, head.at_us).items()}
+async def _own_payments(data_dir: Path, store: SqliteStore, genesis: Genesis, me: str) -> list[Payment] | None:
+    """Return those that `ledger settle` lists; None if the copy lacks the account."""
+    pages, view = await read_store(store)
+    journal = Journal(genesis, view, pages, store.signed_by)
+    owed = {account: position.owed for account, position in (await read_debts(journal, "", LAST_DAY))[0].items()}
+    partners = await partners_of(data_dir, journal, await former_accounts(data_dir, journal), owed)
+    return [one for one in plan_payments(owed, partners) if me in (one.payer, one.payee)] if me in owed else None
 
 
 async def _paid_after_copy_micro(store: SqliteStore, books: Books, genesis: Genesis, me: str) -> int:
@@ -100,17 +103,17 @@ async def _describe_debts(data_dir: Path, roster: Roster, me: str) -> list[str]:
         try:
             store = SqliteStore(path, make=False)
             stack.push_async_callback(store.close)
-            owed = await _owed_by_account(store, genesis)
+            payments = await _own_payments(data_dir, store, genesis, me)
             uncleared = _uncleared(books, genesis, me, await store.vouchers(me, ""))
             uncleared[me, ""] = await _paid_after_copy_micro(store, books, genesis, me)
             notes = [describe_age(path, genesis, await store.head())]
             notes.append(f"its books stay; `live_bridge statement --data-dir {shlex.quote(str(data_dir))}` reads them")
-        except StoreError as error:
-            owed = {}
+        except (StoreError, UserError) as error:
+            payments = None
             uncleared = _uncleared(books, genesis, me, None)
             notes = [f"it has no usable copy of the ledger: {error}"]
-    debts = [describe(one.payer, one.payee, one.amount_micro) for one in plan_payments(owed) if me in (one.payer, one.payee)]
-    if me not in owed:
+    debts = [describe(one.payer, one.payee, one.amount_micro) for one in payments or ()]
+    if payments is None:
         debts.append("its balance is unknown here, so ask the keeper's owner for the output of `live_bridge ledger settle`")
     debts += [
         f"not in its copy of the ledger: {describe(*parties, micro)}" for parties, micro in sorted(uncleared.items()) if micro

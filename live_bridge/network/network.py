@@ -33,6 +33,8 @@ from live_bridge.network.roster import Roster
 from live_bridge.node import factory
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership, forget_peer, forget_peers
+from live_bridge.peers.use import UseExchange
+from live_bridge.trade.books import Books, BooksError
 from live_bridge.trade.clearing import Clearing
 
 _LOG = logging.getLogger(__name__)
@@ -73,6 +75,7 @@ class Network:
         self._is_removed = False
         self._keeper_error = ""
         self._is_leaving = False
+        self._books: Books | None = None
         self.address = url_of(mesh.me)
         self.peer_client = PeerClient(node.signer, MemberAddresses(), self._client, url_of)
         node.directory.admit_only(lambda peer: peer in mesh.roster.members and not (self._is_removed or self._is_leaving))
@@ -88,6 +91,23 @@ class Network:
 
     def uses_vouchers(self) -> bool:
         return bool(self._mesh.roster.vouchers) and self._allows_vouchers
+
+    def remember_members(self, books: Books, uses: UseExchange) -> None:
+        """From now on, keep what a settlement needs of a member that leaves: its name, and on the keeper its use."""
+
+        async def keep_use(member: str) -> None:
+            if days := await uses.ask_by_day(member):
+                books.record_former_use(member, ((day, use.output_tokens, use.gpu_cost) for day, use in days.items()))
+
+        self._books = books
+        self._mesh.former_names = books.names
+        self.admin.keep_use = keep_use
+        self._record_names()
+
+    def _record_names(self) -> None:
+        if self._books:
+            with suppress(BooksError):  # the node reports books that it cannot use
+                self._books.record_names((key, member.name) for key, member in self._mesh.roster.members.items() if member.name)
 
     def guard(self, router: Router) -> None:
         self._gate = Gate(self._mesh, self._client, self._custody, self.admin, router)
@@ -192,7 +212,7 @@ class Network:
         rounds: list[Round] = [self._mesh.keep_relays, self._stay_linked, self._register, self._greet, self._listen]
         if self.admin.exchange:
             rounds.append(self.admin.exchange.recover)
-        return [*rounds, self._custody.assume_role] if self._custody else rounds
+        return [*rounds, self._custody.assume_role, self._custody.grant_lines] if self._custody else rounds
 
     async def drain(self, until_s: float) -> None:
         """Wait until the requests that this node relays have ended, or until `until_s` on the monotonic clock."""
@@ -325,6 +345,7 @@ class Network:
 
     def _changed(self, former: Roster) -> None:
         roster = self._mesh.roster
+        self._record_names()
         for peer in former.members.keys() - roster.members.keys() - {self._mesh.me}:
             forget_peer(self._node, peer)
             self._tell(f"{former.label(peer)} was removed")

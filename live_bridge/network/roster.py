@@ -1,7 +1,8 @@
 """The signed list of a network's members. Its keeper, at first the founder, signs it and runs the ledger."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
+from types import MappingProxyType
 from typing import Annotated, Any, Self
 
 from pydantic import BaseModel, Field
@@ -9,13 +10,15 @@ from pydantic import BaseModel, Field
 from live_bridge.encoding import canonical_bytes
 from live_bridge.errors import UserError
 from live_bridge.identity import Identity, node_id, verify
+from live_bridge.ledger.transactions import MAX_LINE_MICRO
 from live_bridge.private_files import write_private
+from live_bridge.tables import printable
 
 FILE = "members"
 MAX_MEMBERS = 256
 """Each pair of members keeps a link open."""
 _ROSTER, _GRANT = "wwwserve/1/roster", "wwwserve/1/grant"
-_VOUCHERS = "wwwserve/1/vouchers-allowed"
+_VOUCHERS, _LINE = "wwwserve/1/vouchers-allowed", "wwwserve/1/default-line"
 NEWER_TERMS = {
     "elastic": 0,
     "observation_version": 2,
@@ -27,6 +30,7 @@ NEWER_TERMS = {
     "standby": 0,
 }
 """Terms that nodes of earlier releases would refuse as unknown; a roster leaves them out while they have these defaults."""
+_NO_NAMES: Mapping[str, str] = MappingProxyType({})
 NodeId = Annotated[str, Field(pattern="^[0-9a-f]{40}$")]
 
 
@@ -56,6 +60,17 @@ class Grant(BaseModel, frozen=True):
         return node_id(bytes.fromhex(self.public))
 
 
+class DefaultLine(BaseModel, frozen=True):
+    """The line of credit to which the keeper raises that of each new member."""
+
+    micro: Annotated[int, Field(ge=0, le=MAX_LINE_MICRO)]
+    signature: str  # the founder's
+
+    @classmethod
+    def sign(cls, founder: Identity, micro: int) -> Self:
+        return cls(micro=micro, signature=founder.sign(_LINE, canonical_bytes(micro)).hex())
+
+
 def _signed_term(value: float | str | list[float]) -> str:
     if isinstance(value, list):
         return " ".join(["list", *map(_signed_term, value)])
@@ -73,6 +88,7 @@ class Roster(BaseModel, frozen=True):
     signature: str = ""
     vouchers: str = ""
     """A keeper's signature, once the network uses vouchers. `signature` omits it, since earlier releases do not pass it on."""
+    line: DefaultLine | None = None  # likewise; None = members have the terms' initial credit
 
     @property
     def founder(self) -> str:
@@ -87,18 +103,22 @@ class Roster(BaseModel, frozen=True):
     def successor(self) -> str:
         return self.grants[-1].successor
 
-    def label(self, member: str) -> str:
-        name = self.members[member].name if member in self.members else ""
+    def label(self, member: str, former: Mapping[str, str] = _NO_NAMES) -> str:
+        name = self.members[member].name if member in self.members else printable(former.get(member, ""))
         return f"{name} ({member[:8]})" if name else member[:8]
 
-    def find(self, name: str, ids: Collection[str]) -> list[str]:
-        """Return those of `ids` that match an id's beginning, a label or a name. Names come last: members choose them."""
-        matches = [key for key in ids if (len(name) >= 8 and key.startswith(name)) or name == self.label(key)]
-        return matches or [key for key, member in self.members.items() if name and member.name == name and key in ids]
+    def find(self, name: str, ids: Collection[str], former: Mapping[str, str] = _NO_NAMES) -> list[str]:
+        """Return those of `ids` that match an id's beginning, a label or a name. Names come last: members choose them.
 
-    def account(self, argument: str, name: str, accounts: Collection[str]) -> str:
-        """Resolve an argument of a command. A removed member keeps its account and its debt, but only its id finds it."""
-        matches = self.find(name, accounts)
+        former   the names of removed members by id, which count only if no member has that name
+        """
+        matches = [key for key in ids if (len(name) >= 8 and key.startswith(name)) or name == self.label(key, former)]
+        matches = matches or [key for key, member in self.members.items() if name and member.name == name and key in ids]
+        return matches or [key for key in ids if name and former.get(key) == name and key not in self.members]
+
+    def account(self, argument: str, name: str, accounts: Collection[str], former: Mapping[str, str]) -> str:
+        """Resolve an argument of a command. A removed member keeps its account and its debt."""
+        matches = self.find(name, accounts, former)
         if len(matches) != 1:
             raise UserError(
                 f"command line: {argument} must match one account, got {name!r}, which matches {len(matches)}; "
@@ -135,6 +155,9 @@ class Roster(BaseModel, frozen=True):
         permit = _VOUCHERS, canonical_bytes(self.grants[0].signature), bytes.fromhex(self.vouchers)
         if self.vouchers and not any(verify(bytes.fromhex(grant.public), *permit) for grant in self.grants):
             raise ValueError("no keeper has permitted vouchers")
+        founders_key = bytes.fromhex(self.grants[0].public)
+        if self.line and not verify(founders_key, _LINE, canonical_bytes(self.line.micro), bytes.fromhex(self.line.signature)):
+            raise ValueError("the default line of credit is not signed by the founder")
         return self
 
     def supersedes(self, known: Roster) -> bool:

@@ -8,7 +8,7 @@ import secrets
 import signal
 import socket
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from operator import attrgetter
@@ -36,6 +36,7 @@ from live_bridge.identity import load
 from live_bridge.ledger.audit import Pages
 from live_bridge.ledger.chain import Genesis
 from live_bridge.ledger.local import LocalLedger, View
+from live_bridge.ledger.steady_clock import Calendar
 from live_bridge.network.connector import SETTLING_S, LocalParts, NetworkConnector
 from live_bridge.node import control, factory, hang_up
 from live_bridge.node.deployment.loading import Deployment, load_deployment
@@ -66,7 +67,7 @@ from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
 from live_bridge.trade.live_statement import LiveStatement, read_folder
 from live_bridge.trade.rate_follower import RateFollower
-from live_bridge.trade.statement import read_remote, read_store
+from live_bridge.trade.statement import LAST_DAY, read_remote, read_store
 from wwwserve.conf import ConfigError
 from wwwserve.market.rng import derive_key
 
@@ -112,6 +113,7 @@ class Node:
         self._cleanup = AsyncExitStack()
         self.metrics = NodeMetrics()
         self.clock = Clock(settings.time_scale)
+        self._calendar = Calendar()
         self.history = History(self.clock.now)
         self.dashboard = DashboardStream()
         self._statement: LiveStatement | None = None
@@ -263,6 +265,7 @@ class Node:
             spawn=self.spawn,
             reserve=self._initial.reserve,
             tracer=factory.tracer_for(self.identity.id, self.clock),
+            unix_s=self._calendar,
         )
 
     async def _connect_engines(self, node: NodeContext) -> None:
@@ -303,7 +306,7 @@ class Node:
         if network:
             self._peer_client = network.peer_client
         audits = ModelAudits(node, self.engine_client, self.models) if self.settings.audits.share else None
-        self._books = Books.detached()
+        self._books = Books.detached(self._calendar)
         self._cleanup.callback(self._books.close)
         self.delegation_client = DelegationClient(
             node, self._peer_client, self.connector.future_wallet, audits, self._books, self.engine_client
@@ -312,12 +315,13 @@ class Node:
         self._accountant = Accountant(node, self.fleet, self.delegation_client.buyer)
         self._cleanup.push_async_callback(self._accountant.save)
         self.node_status.show_trade(self._accountant.report)
+        self.node_status.read_statement = self._summary_of_statement
         self.node_status.show_total_cost(self._accountant.total_cost)
         self.completions = CompletionsHandler(node, self.engine_client, self.delegation_client, self.models)
         self.completions.sizer.load(self._data_dir, self.identity)
         self._cleanup.push_async_callback(self.completions.close)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
-        self._uses = UseExchange(node.signer, self._peer_client, self._accountant.use, node.runner.view.is_member)
+        self._uses = UseExchange(node.signer, self._peer_client, self._accountant, node.runner.view.is_member)
         self.router.add_peer_route(USE, self._uses.answer)
         if network:
             network.guard(self.router)
@@ -361,6 +365,8 @@ class Node:
             storage_is_open=self._storage.is_open,
             accountant=self._accountant,
             rate=self._rate,
+            calendar=self._calendar,
+            uses=self._uses,
             background=self._tasks,
         )
 
@@ -545,6 +551,10 @@ class Node:
                 return await self.fleet.pause(engine, is_paused=action == "pause")
             case ["address"]:
                 return self.address
+            case ["unsaved_since"]:
+                return await self._accountant.unsaved_since()
+            case ["removal"]:
+                return self.node_status.problems.text_of("removed")
             case ["use", list(members), str(since), str(until)]:
                 return orjson.dumps(await self._uses.ask(members, since, until)).decode()
         return await self.connector.execute(command)
@@ -600,14 +610,26 @@ class Node:
         self.connector.save_peers()
 
     async def _update_statement(self) -> None:
+        statement = self._live_statement() if self.dashboard.is_watched else None
+        if statement:
+            await statement.refresh(is_forced=self.node_status.statement is None)
+        self.node_status.statement = statement.figures if statement else None
+
+    async def _summary_of_statement(self) -> Mapping[str, float | str] | None:
+        statement = self._live_statement()
+        if statement and not statement.is_reading:  # /status must not wait long for a ledger
+            await statement.refresh(patience_s=PAGE_S)
+        return statement.summary if statement else None
+
+    def _live_statement(self) -> LiveStatement | None:
         has_journal = self.connector.future_wallet.done() or self._is_former_member()
-        if not (self.dashboard.is_watched and has_journal) or is_pool(self.runner.config.terms):
-            self.node_status.statement = None
-            return
-        self._statement = self._statement or LiveStatement(self.identity.id, None, self._books, self._read_journal)
-        if self._statement.is_due or self.node_status.statement is None:
-            await self._accountant.save()
-            self.node_status.statement = await self._statement.figures(self.fleet.credits_per_unit)
+        if self._statement is None and has_journal and not is_pool(self.runner.config.terms):
+            self._statement = LiveStatement(self.identity.id, self._books, self._read_journal, self._prepare_statement, self.spawn)
+        return self._statement
+
+    async def _prepare_statement(self) -> float:
+        await self._accountant.require_saved(LAST_DAY)
+        return self.fleet.credits_per_unit
 
     def _is_former_member(self) -> bool:
         """Whether only its data folder still has the ledger of its network."""

@@ -6,6 +6,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
+from dataclasses import asdict
 from decimal import Decimal
 from functools import cache
 from pathlib import Path
@@ -24,13 +25,17 @@ from live_bridge.node import control
 from live_bridge.node.command_client import KEY_VARIABLE, command_client, node_url
 from live_bridge.node.stored_settings import command_plan, command_settings
 from live_bridge.observability.usage_store import COUNTS, Rows, describe_damage, read_usage, tokens_by_key
-from live_bridge.tables import csv_text, print_csv, print_table, printable
+from live_bridge.tables import csv_text, print_csv, print_json, print_table, printable
 from live_bridge.trade import statement
-from live_bridge.trade.books import Books
+from live_bridge.trade.books import Books, BooksError
 from live_bridge.trade.pool import Use
 from live_bridge.trade.worth import money_format
 
 MAX_BYTES = 256 << 20
+LOST = "lost usage"
+"""In place of a key's name, which has no blanks."""
+_NEGLIGIBLE = 0.01
+"""Of a period's tokens: a crash loses some seconds of usage."""
 
 
 class _Row(BaseModel):
@@ -63,12 +68,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--by", default="key,model", choices=("key,model", "key"), metavar="key", help="add up the models of each key"
     )
     statement.add_period_arguments(parser)
-    statement.add_csv_arguments(parser)
+    statement.add_format_arguments(parser)
     control.add_node_arguments(parser)
 
 
 def run(args: argparse.Namespace) -> int:
-    since, until = statement.parse_period(args)
+    statement.parse_period(args)
     settings = command_settings(args.config, args.data_dir)
     outlay = None
     if args.url:
@@ -77,24 +82,46 @@ def run(args: argparse.Namespace) -> int:
         rows, budgets = asyncio.run(_ask(settings, args.url.rstrip("/"), args.since, args.until))
     else:
         data_dir = statement.node_folder(args, settings)
-        report = asyncio.run(ask_own_node(settings, data_dir, args.since, args.until))
-        rows, budgets = report or (read_usage(data_dir, since, until), _stored_budgets(settings, data_dir))
-        if damage := describe_damage(data_dir):
-            sys.stderr.write(f"warning: {damage}\n")
-        try:
-            outlay = asyncio.run(_outlay(args.config, settings, data_dir, since, until))
-        except UserError as error:
-            sys.stderr.write(f"the outlay is unknown: {error}\n")
+        (rows, budgets), outlay = asyncio.run(read_own(args, settings, data_dir))
     by = args.by.split(",")
     head = [*by, *COUNTS, "outlay"]
     lines = share_outlay(rows, outlay, has_models=len(by) > 1)
-    if args.csv or args.excel:
+    if args.json:
+        _print_json(args, head, lines, outlay, budgets)
+    elif args.csv or args.excel:
         body = [[csv_text(printable(name)) for name in line.names] + _figures(line) for line in lines]
         print_csv([head, *body], has_byte_order_mark=args.excel)
     else:
         _print_table(head, lines, len(by), outlay)
         _print_budgets(budgets)
     return 0
+
+
+async def read_own(args: argparse.Namespace, settings: NodeSettings, data_dir: Path) -> tuple[Report, Decimal | None]:
+    """Return the usage and the outlay. The books are read first, so that a request that ends meanwhile does not seem lost."""
+    since, until = statement.parse_period(args)
+    outlay, booked = None, (0, 0)
+    try:
+        with closing(Books(data_dir)) as books:
+            outlay = await _outlay(args.config, settings, data_dir, books, since, until)
+            booked = books.own_tokens(since, until)
+    except UserError as error:
+        sys.stderr.write(f"the outlay is unknown: {error}\n")
+    report = await ask_own_node(settings, data_dir, args.since, args.until)
+    report = report or Report(read_usage(data_dir, since, until), _stored_budgets(settings, data_dir))
+    if damage := describe_damage(data_dir):
+        sys.stderr.write(f"warning: {damage}\n")
+    if lost := lost_usage(report.rows, *booked):
+        report.rows[LOST, ""] = lost
+        sys.stderr.write(f"warning: the books have {_tokens(lost)} more tokens than the keys; no key pays for them\n")
+    return report, outlay
+
+
+def lost_usage(rows: Rows, prompt_tokens: int, output_tokens: int) -> list[int] | None:
+    """Return COUNTS with the tokens that the books have counted, and the rows lack."""
+    *_, prompts, outputs = _sums(rows.values())
+    lost = [0] * (len(COUNTS) - 2) + [max(prompt_tokens - prompts, 0), max(output_tokens - outputs, 0)]
+    return lost if _tokens(lost) > _NEGLIGIBLE * (prompts + outputs) else None
 
 
 def _stored_budgets(settings: NodeSettings, data_dir: Path) -> list[Balance]:
@@ -132,21 +159,22 @@ async def ask_own_node(settings: NodeSettings, data_dir: Path, since: str | None
     return None
 
 
-async def _outlay(config: Path | None, settings: NodeSettings, data_dir: Path, since: str, until: str) -> Decimal:
+async def _outlay(config: Path | None, settings: NodeSettings, data_dir: Path, books: Books, since: str, until: str) -> Decimal:
     """Return the total outlay with the digits that the statement prints. A pool has no statement, and only GPU costs."""
-    with closing(Books(data_dir)) as books:
-        try:
-            read = await statement.read_statement(settings, data_dir, books, since, until)
-        except UserError:
-            plan = command_plan(config, data_dir)
-            if not is_pool(plan.terms):
-                raise
-            cost = Use.from_books(books, since, until, own_rate(plan, with_policy=True)).gpu_cost
-            return Decimal(format(cost, money_format([cost])).replace(",", ""))
-        rate = await statement.network_rate(config, data_dir, read.genesis)
-        if not rate:
-            raise UserError(f"{data_dir} lacks the network's rate; start the node, or name its --config")
-        return Decimal(read.figures(rate)["outlay"].replace(",", ""))
+    if (day := books.lost_until()) and since <= day and read_usage(data_dir, since, min(day, until)):
+        raise UserError(f"{data_dir}: has lost its books, with the GPU cost up to {day}; restore them, or choose a later --since")
+    try:
+        read = await statement.read_statement(settings, data_dir, books, since, until)
+    except UserError as error:
+        plan = command_plan(config, data_dir)
+        if isinstance(error, BooksError) or not is_pool(plan.terms):
+            raise
+        cost = Use.from_books(books, since, until, own_rate(plan, with_policy=True)).gpu_cost
+        return Decimal(format(cost, money_format([cost])).replace(",", ""))
+    rate = await statement.network_rate(config, data_dir, read.genesis)
+    if not rate:
+        raise UserError(f"{data_dir} lacks the network's rate; start the node, or name its --config")
+    return Decimal(read.figures(rate)["outlay"].replace(",", ""))
 
 
 def split(amount: int, weights: Sequence[int]) -> list[int]:
@@ -197,6 +225,17 @@ def share_outlay(rows: Rows, outlay: Decimal | None, *, has_models: bool) -> lis
 
 def _figures(line: Line) -> list[str]:
     return [*map(str, line.counts), "" if line.outlay is None else f"{line.outlay:f}"]
+
+
+def _print_json(
+    args: argparse.Namespace, head: list[str], lines: list[Line], outlay: Decimal | None, budgets: list[Balance]
+) -> None:
+    def number(amount: Decimal | None) -> float | None:
+        return None if amount is None else float(amount)
+
+    rows = [dict(zip(head, (*line.names, *line.counts, number(line.outlay)), strict=True)) for line in lines]
+    balances = [asdict(balance) for balance in budgets]
+    print_json({"since": args.since, "until": args.until, "outlay": number(outlay), "rows": rows, "budgets": balances})
 
 
 def _print_table(head: list[str], lines: list[Line], text_columns: int, outlay: Decimal | None) -> None:

@@ -8,6 +8,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from datetime import date, timedelta
+from functools import lru_cache
 from operator import add
 from pathlib import Path
 from tempfile import mkdtemp
@@ -93,6 +94,11 @@ def _is_damage(error: Exception) -> bool:
     return getattr(error, "sqlite_errorname", "").startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB", "SQLITE_ERROR"))
 
 
+@lru_cache(1)
+def _date(days: float) -> str:
+    return str(_EPOCH + timedelta(days))
+
+
 def _zeros() -> list[int]:
     return [0] * len(COUNTS)
 
@@ -127,13 +133,13 @@ class UsageStore:
             self._periods = {period: tokens} | {other: used for other, used in self._periods.items() if other[1] >= first}
         return self._periods[period]
 
-    def add(self, usage: Usage, result: str) -> None:
-        """Count a request on the day on which it ends; `result` is one of KEY_RESULTS."""
+    def add(self, usage: Usage, result: str) -> str:
+        """Count a request on the day on which it ends, and return that day; `result` is one of KEY_RESULTS."""
         day = self._unix_s() // _DAY_S
         counts = self._new[usage.key, usage.model, day]
         if not usage.is_served:
             counts[1] += 1
-            return
+            return _date(day)
         counts[0] += 1
         counts[2] += result == "attained"
         counts[3] += result == "missed"
@@ -143,6 +149,7 @@ class UsageStore:
         for (first, last), tokens in self._periods.items():
             if first <= day <= last:
                 tokens[usage.key] += usage.prompt_tokens + usage.completion_tokens
+        return _date(day)
 
     async def save(self) -> None:
         if self._new or self._batches or self._unsaved:
@@ -176,8 +183,7 @@ class UsageStore:
     def _write(self) -> None:
         while self._batches:
             for (key, model, days), counts in self._batches.popleft().items():
-                day = time.strftime("%Y-%m-%d", time.gmtime(days * _DAY_S))
-                _add_to(self._unsaved, (key, model, day), counts)
+                _add_to(self._unsaved, (key, model, _date(days)), counts)
         if not self._unsaved:
             return
         try:

@@ -17,7 +17,6 @@ from live_bridge.execution.aborts import AnswerAborted
 from live_bridge.execution.answer_events import AnswerError, check_whole
 from live_bridge.execution.assignment import Assignment, Failed
 from live_bridge.execution.attempt import (
-    CANCELLED,
     ENGINE_STOPPED,
     NO_RETRY,
     REQUEST_FAULT,
@@ -146,7 +145,7 @@ class DelegationClient:
         self._engine_client = engine_client
         self.buyer = Buyer(node.settings.trade, node.runner.config.terms, books or Books(), wallet.result)
         if node.runner.config.terms.standby:
-            self.buyer.standby = StandbyAccounts(node.runner, self.buyer.books)
+            self.buyer.standby = StandbyAccounts(node.runner, self.buyer.books, node.directory.standby_of)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
         self.refusals = Refusals(node.runner.clock.time_scale)
         self._payments = PaymentMonitor(node.runner)
@@ -460,6 +459,7 @@ class DelegationClient:
             engine_client = self._engine_client if purchase.ask.signature else None
             response.meter = TokenMeter(job.path, job.facts, purchase.bounds, engine_client, self.tokenizers.of(purchase.model))
         purchase.start(response)
+        began_s = self._runner.clock.now()
         audits = self._audits if self._audits and job.keep is None and self._audits.selects(job) else None
         kept = bytearray()
         if audits:
@@ -492,10 +492,7 @@ class DelegationClient:
             is_in_duel = attempt.outcome == SUCCESS and job.keep is not None and self._remaining_s(job) >= 0.0
             if is_in_duel and held and response.delivery:
                 self.delivered[job.id] = Side(peer, held.hold_id, response.delivery.digest)
-            if attempt.outcome == CANCELLED:
-                attempt.unseen_tokens = purchase.unseen_tokens(
-                    (time.monotonic() - attempt.started_s) * self._runner.clock.time_scale
-                )
+            attempt.unseen_tokens = purchase.unseen_tokens(attempt.outcome, self._runner.clock.now() - began_s)
             purchase.settle(attempt.outcome, is_in_duel=is_in_duel)
             if purchase.is_disputed and held:
                 self._metrics.refused("token_dispute")

@@ -15,7 +15,7 @@ import orjson
 from live_bridge.encoding import canonical_bytes, parse_json_or_none
 from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
 from live_bridge.peers.client import AddressError
-from live_bridge.trade.asks import PostedPrices, read_posted_prices
+from live_bridge.trade.asks import PostedPrices, StandbyFacts, read_posted_prices
 from wwwserve.market.action import TIERS
 from wwwserve.market.membership import SPARE, STAYS_ON
 
@@ -84,6 +84,7 @@ class PeerRecord(NamedTuple):
     leaving: bool  # accepts no more work and will leave
     capacity: Capacity | None = None  # only in an elastic market
     bid: ReserveBid | None = None  # None from a node of 0.18.0
+    standby: StandbyFacts | None = None  # sent as part of `bid`; None without the charge
 
     @property
     def id(self) -> str:
@@ -125,9 +126,12 @@ def write(row: PeerRecord, prices: PostedPrices | None = None) -> str:
         fields["capacity"] = [*capacity]
     if prices:
         fields["prices"] = [*prices]
-    del fields["bid"]
+    del fields["bid"], fields["standby"]
     text = orjson.dumps(fields).decode()
-    return f"{_BID_PREFIX}{orjson.dumps(row.bid._asdict()).decode()},{text[1:]}" if row.bid else text
+    if row.bid is None:
+        return text
+    bid = row.bid._asdict() | ({"standby": [*row.standby]} if row.standby else {})
+    return f"{_BID_PREFIX}{orjson.dumps(bid).decode()},{text[1:]}"
 
 
 def sign(identity: Identity, network: str, text: str) -> str:
@@ -138,7 +142,7 @@ def sign(identity: Identity, network: str, text: str) -> str:
 def read(text: str) -> PeerRecord | None:
     """Parse the text of a record; None when a field is missing, unknown, of the wrong type or out of range."""
     fields = parse_json_or_none(text)
-    if not isinstance(fields, dict) or {*fields, "capacity"} - {"prices"} != set(PeerRecord._fields) - {"bid"}:
+    if not isinstance(fields, dict) or {*fields, "capacity"} - {"prices"} != set(PeerRecord._fields) - {"bid", "standby"}:
         return None
     if "prices" in fields and read_posted_prices(fields.pop("prices")) is None:
         return None
@@ -162,7 +166,7 @@ def read(text: str) -> PeerRecord | None:
         return None
     floats: dict[str, Any] = {name: float(fields[name]) for name in NUMBERS}
     tuples = {name: tuple(fields[name]) for name in ("hosts", "demand_tps")}
-    values: dict[str, Any] = fields | floats | tuples | {"public": public, "bid": _read_bid(text)}
+    values: dict[str, Any] = fields | floats | tuples | {"public": public} | _read_bid(text)
     return PeerRecord(**values)
 
 
@@ -174,15 +178,22 @@ def _read_capacity(value: Any) -> Capacity | None:
     return None
 
 
-def _read_bid(text: str) -> ReserveBid | None:
-    """A malformed one counts as none, since nodes of 0.18.0 pass it on unchecked. Later releases may add keys."""
+def _read_standby(value: Any) -> StandbyFacts | None:
+    match value:
+        case [rent, own, sold] if _is_number(rent, MOST) and _is_count(own, MOST_VERSION) and _is_count(sold, MOST_VERSION):
+            return StandbyFacts(rent, own, sold)
+    return None
+
+
+def _read_bid(text: str) -> dict[str, Any]:
+    """Return `bid` and `standby`. A malformed one counts as none, since 0.18.0 passes it on unchecked. Releases may add keys."""
     with suppress(ValueError, KeyError, TypeError, RecursionError):
         values, _ = json.JSONDecoder().raw_decode(text, len(_BID_PREFIX)) if text.startswith(_BID_PREFIX) else ({}, 0)
         bid = ReserveBid(*(values[name] for name in ReserveBid._fields))
         amounts = bid.cost_per_hour, bid.rent, bid.needed_tps, bid.miss_floor_tps
         if _is_count(bid.standing - STAYS_ON, SPARE - STAYS_ON) and all(_is_number(amount, MOST) for amount in amounts):
-            return bid if isinstance(bid.is_model_named, bool) else None
-    return None
+            return {"bid": bid, "standby": _read_standby(values.get("standby"))} if isinstance(bid.is_model_named, bool) else {}
+    return {}
 
 
 def pack(payload: bytes, ledger: str) -> bytes:
@@ -259,6 +270,10 @@ class PeerDirectory:
         """Return the newest record of a provider."""
         held = self._rows.get(peer)
         return None if held is None else held.row
+
+    def standby_of(self, peer: str) -> StandbyFacts | None:
+        record = self.get(peer)
+        return record.standby if record else None
 
     def introduce(self, peer: str, address: str) -> None:
         """Note the address of a node that this one joins: it holds while there is no record of it."""

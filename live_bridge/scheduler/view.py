@@ -16,7 +16,7 @@ from wwwserve.market.action import MASK_SIZE, TIERS
 from wwwserve.market.autoscaler.cheapest_set import CANDIDATE
 from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.jit import allocate_records
-from wwwserve.market.membership import ANY_MODEL, Member
+from wwwserve.market.membership import ANY_MODEL, MEMBER, Member
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.provider import DRAINING, REFERENCE_BATCH, RELEASED, SERVING, has_place, local_queue_delay
 from wwwserve.market.quote_function import QuoteFunction
@@ -98,15 +98,27 @@ class SchedulerView:
         world, node, index = self._scheduler.world, self._scheduler.node, self._scheduler.peers.index.get(peer)
         return index is not None and standby.applies(world.terms[0], node) and standby.takes_part(node, world.row[index])
 
-    def accrue_standby(self, accounts: Sequence[standby.Account], span_s: float, *, is_running: bool) -> None:
-        """Advance the caller's accounts, which are in the order of `member_ids`. A node whose engine runs is no guest."""
-        world, node = self._scheduler.world, self._scheduler.node
-        if standby.applies(world.terms[0], node):
-            scratch = allocate_records(CANDIDATE, len(accounts))
-            rows = [self.gossip_row(), *world.row[1:]]
-            if is_running:
-                rows[SELF].withdrawn = 0
-            standby.accrue(node, world.terms[0], rows, accounts, scratch, range(len(accounts)), SELF, span_s)
+    def has_standby_charge(self) -> bool:
+        return bool(standby.applies(self._scheduler.world.terms[0], self._scheduler.node))
+
+    def needed_rent(self) -> float:
+        """Return the rent of the cheapest own engines that serve and cover the reserve, in misses per s."""
+        engines = self._scheduler.engines
+        rows = [one.row for one in engines if one.node.power == SERVING and not one.load.is_down]
+        if len(engines) == 1 or not rows:
+            return float(self._scheduler.world.row[SELF].rent)
+        return float(standby.cheapest_rent(self._scheduler.node, rows, allocate_records(CANDIDATE, len(rows)), range(len(rows))))
+
+    def row_of_outsiders(self) -> Member:
+        """Return a row that stands for the buyers of this node's model that lack it. They add demand, and owe no standby charge."""
+        row: Member = allocate_records(MEMBER, 1)[0]
+        row.named_model = self._scheduler.node.model
+        return row
+
+    def accrue_standby(self, rows: Sequence[Member], accounts: Sequence[standby.Account], span_s: float) -> None:
+        """Advance the caller's accounts, which are indexed like its rows. Its own comes first."""
+        scratch, terms = allocate_records(CANDIDATE, len(rows)), self._scheduler.world.terms[0]
+        standby.accrue(self._scheduler.node, terms, rows, accounts, scratch, range(len(rows)), SELF, span_s)
 
     # -- requests
 
@@ -145,12 +157,11 @@ class SchedulerView:
         kv_tokens = load.kv_tokens + record.prompt_tokens + record.forecast_tokens / 2
         return float(first_s), float(decode_s(profile, load.running + sequences, kv_tokens))
 
-    def present_step_s(self, engine: int) -> float:
+    def present_pace(self, engine: int, prompt_tokens: int) -> tuple[float, float]:
+        """The same for a request that runs."""
         load = self._scheduler.engines[engine].load
-        return float(decode_s(load.profile, max(load.record.running, 1), load.record.kv_tokens))
-
-    def prefill_s(self, engine: int, tokens: int) -> float:
-        return float(prefill_s(self._scheduler.engines[engine].load.profile, 0.0, tokens))
+        step_s = decode_s(load.profile, max(load.record.running, 1), load.record.kv_tokens)
+        return float(prefill_s(load.profile, 0.0, prompt_tokens)), float(step_s)
 
     def is_at_risk(self, request: str) -> bool:
         return self._scheduler.market_router.is_at_risk(self._scheduler.slots[request])

@@ -1,9 +1,11 @@
 """Keeps a node's GPU cost and use in its books, and reports its trade and the owner's limits that have no effect."""
 
 import logging
+import time
 from collections import defaultdict
 from collections.abc import Collection, Iterator
-from dataclasses import asdict
+from dataclasses import asdict, dataclass, field
+from datetime import UTC, datetime
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -12,10 +14,11 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.observability.outlook import TradeOutlook
+from live_bridge.trade.books import BooksError, day_of, describe_unsaved
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.credit_monitor import CreditMonitor
 from live_bridge.trade.outage_forecast import OutageForecast
-from live_bridge.trade.pool import Use
+from live_bridge.trade.pool import Use, UseReport, former_members
 from live_bridge.trade.worth import EngineCosts, replaced_by_peers
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
@@ -54,6 +57,14 @@ def unused_limits(
                 yield f"trade.{key}: the entry without a model is unused, since each model has its own; remove it"
 
 
+@dataclass
+class _Unsaved:
+    """Of one day."""
+
+    credits: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))  # by model
+    costs: EngineCosts = field(default_factory=EngineCosts)
+
+
 class Accountant:
     def __init__(self, node: NodeContext, fleet: EngineManager, buyer: Buyer) -> None:
         self._node = node
@@ -63,10 +74,9 @@ class Accountant:
         self.credit = CreditMonitor(node, buyer.books)
         self._counted: WeakKeyDictionary[EngineController, float] = WeakKeyDictionary()  # of each meter's `paid`
         self._counted_s = node.runner.clock.now()
-        self._saved_tokens = 0
-        self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
-        self._unsaved_costs = EngineCosts()
+        self._unsaved: defaultdict[str, _Unsaved] = defaultdict(_Unsaved)  # by day; "" = once that is known
         self._saved_cost = {"spent": 0.0, "always_on": 0.0}  # the part of the fleet's cost that the books have
+        self._started = datetime.fromtimestamp(time.time(), UTC).isoformat(timespec="seconds")
         self._unused: set[str] = set()
         self._forecast: OutageForecast | None = None
         if not is_pool(node.runner.config.terms):
@@ -92,27 +102,31 @@ class Accountant:
         now = clock.now()
         span_s = min(now - self._counted_s, self._node.settings.tick_s + _MAX_STALL_S * clock.time_scale)
         self._counted_s = now
+        unsaved = self._unsaved[self._today()]
         for engine in replaced_by_peers(self._fleet.engines):
-            self._unsaved_costs.always_on += span_s / HOUR_S * engine.settings.cost_per_hour
+            unsaved.costs.always_on += span_s / HOUR_S * engine.settings.cost_per_hour
         for engine in self._fleet.billed:
             actual = engine.meter.paid - self._counted.get(engine, 0.0)
             self._counted[engine] = engine.meter.paid
-            self._unsaved_costs.actual += actual
-            self._unsaved_costs.always_on += actual
+            unsaved.costs.actual += actual
+            unsaved.costs.always_on += actual
             if cost := actual * self._fleet.credits_per_unit:
-                self._unsaved_costs.credits += cost
-                self._unsaved[next(iter(engine.monitor.models), "")] += cost
+                unsaved.costs.credits += cost
+                unsaved.credits[next(iter(engine.monitor.models), "")] += cost
                 self._books.turnover.gpu_cost += cost
 
+    def _today(self) -> str:
+        """Empty while peers contradict this host's clock, and the ledger cannot say who is right."""
+        cashier = self._buyer.cashier
+        is_unknown = cashier and cashier.is_ledger_away and self._node.status.faults.clocks.describe()
+        return "" if is_unknown else day_of(self._node.unix_s())
+
     async def save(self) -> None:
-        cashier = self._buyer.cashier  # the ledger's clock is the steadier one
-        is_day_unknown = cashier and cashier.is_ledger_away and self._node.status.faults.clocks.describe()
-        day = cashier.day() if cashier else ""
-        tokens = self._node.status.output_tokens - self._saved_tokens
-        if not is_day_unknown and self._books.add_gpu_costs(self._unsaved, day, self._unsaved_costs, tokens):
-            self._saved_tokens += tokens
-            self._unsaved.clear()
-            self._unsaved_costs = EngineCosts()
+        today, tokens = self._today(), self._node.status.token_counts
+        for day in sorted({*self._unsaved, *tokens.outputs}) if today else ():
+            unsaved = self._unsaved[day]
+            if self._books.add_gpu_costs(unsaved.credits, day or today, unsaved.costs, tokens.outputs[day], tokens.prompts[day]):
+                del self._unsaved[day], tokens.outputs[day], tokens.prompts[day]
         cost = self._fleet.cost
         spent, always_on = (cost[key] - saved for key, saved in self._saved_cost.items())
         if always_on and self._books.add_engine_bill(spent, always_on, is_dry_run=cost["dry_run"]):
@@ -126,9 +140,24 @@ class Accountant:
         booked = self._books.engine_bill(is_dry_run=cost["dry_run"])
         return {key: total + cost[key] - saved for (key, saved), total in zip(self._saved_cost.items(), booked, strict=True)}
 
-    async def use(self, since: str, until: str) -> Use:
+    async def unsaved_since(self) -> str:
+        """Save, and return the first day of which the disk has not taken everything; empty if it has."""
         await self.save()
-        return Use.from_books(self._books, since, until, self._fleet.credits_per_unit)
+        today = self._today()
+        return min((day or today for day in self._unsaved), default=today if self._books.is_failing else "") if today else ""
+
+    async def require_saved(self, until: str) -> None:
+        if "" < (day := await self.unsaved_since()) <= until:
+            raise BooksError(describe_unsaved(self._node.settings.data_dir, day))
+
+    async def use(self, since: str, until: str) -> UseReport:
+        await self.require_saved(until)
+        use = Use.from_books(self._books, since, until, self._fleet.credits_per_unit)
+        return UseReport(**use.model_dump(), former=former_members(self._books, self._node.directory.admits, since, until))
+
+    async def use_by_day(self) -> dict[str, Use]:
+        await self.require_saved(self._books.today)
+        return Use.by_day(self._books, self._fleet.credits_per_unit)
 
     def warn_of_unused_limits(self, own_models: Collection[str]) -> None:
         """Log each limit once when it becomes unused; models come and go."""
@@ -151,9 +180,10 @@ class Accountant:
         node.status.problems.show("unused_limits", "; ".join(unused.values()), check="credit", is_warning=True)
 
     def report(self) -> dict[str, Any]:
-        """Return `trade` of GET /status; money is in credits."""
+        """Return `trade` of GET /status; money is in credits. The statement has the sums of all days."""
         posted = self._node.directory.prices_of(self._node.identity.id)
         return asdict(self._books.turnover) | {
+            "since": self._started,
             "payment": self._node.runner.config.terms.payment,
             "spent_today": self._books.spent_today_micro() / MICRO,
             "budget_per_day": self._buyer.limits.budget_per_day,

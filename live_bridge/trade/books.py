@@ -17,6 +17,7 @@ from live_bridge.execution.framing import Deadline, Delivery
 from live_bridge.ledger.sqlite import is_damaged
 from live_bridge.ledger.transactions import Settle
 from live_bridge.ledger.vouchers import Series, Voucher
+from live_bridge.observability.usage_store import FILE as USAGE_FILE
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.tabs import Tab
 from live_bridge.trade.worth import EngineCosts
@@ -50,6 +51,11 @@ CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMAR
 CREATE TABLE IF NOT EXISTS engine_costs (day TEXT PRIMARY KEY, credits REAL, actual REAL, always_on REAL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS engine_bills (is_dry_run INTEGER PRIMARY KEY, spent REAL, always_on REAL);
 CREATE TABLE IF NOT EXISTS own_use (day TEXT PRIMARY KEY, output INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS own_prompts (day TEXT PRIMARY KEY, tokens INTEGER) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS former_use (
+    member TEXT, day TEXT, output INTEGER, gpu_cost REAL, PRIMARY KEY (member, day)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS losses (day TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS net_spending (hour INTEGER PRIMARY KEY, credits REAL);
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tabs (
@@ -82,6 +88,7 @@ INSERT INTO own_use VALUES (?1, CASE WHEN ?1 IN ({_DAYS_WITH_COSTS}) THEN NULL E
 ON CONFLICT (day) DO UPDATE SET output = output + ?2
 """  # noqa: S608 - constants only
 """A day that has costs before it has any use was begun by a release that did not count it, and stays NULL."""
+_ADD_OWN_PROMPTS = "INSERT INTO own_prompts VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET tokens = tokens + excluded.tokens"
 _ADD_NET_SPENDING = "INSERT INTO net_spending VALUES (?, ?) ON CONFLICT (hour) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_TRADE = "INSERT OR IGNORE INTO trades VALUES (?, ?, ?, ?, ?)"
 _ADD_FREE_TRADE = """
@@ -133,6 +140,13 @@ def _decode_settlement(text: bytes) -> Settle:
     return Settle(**fields, delivery=delivery and Delivery(**delivery), deadline=deadline and Deadline(**deadline))
 
 
+def describe_unsaved(data_dir: Path | str, day: str) -> str:
+    return (
+        f"{Path(data_dir, FILE)}: the node has not been able to write it since {day}, so it lacks costs that the node keeps in "
+        "memory; make room on its disk, or check its permissions"
+    )
+
+
 class BooksError(UserError, OSError):
     """The books cannot be read."""
 
@@ -182,17 +196,21 @@ class Books:
         self.reserved_micro = 0
         """For running purchases by voucher. They end with the process, so this is not stored."""
         try:
+            is_lost = False
             if data_dir and not Path(self._path).exists():
+                is_lost = (data_dir / USAGE_FILE).exists()
                 Path(self._path).touch(0o600)
             self._db = sqlite3.connect(self._path)
             self._db.executescript(_TABLES)
+            if is_lost:
+                self._write(("INSERT OR IGNORE INTO losses VALUES (?)", (self.today,)))
         except (OSError, sqlite3.Error) as error:
             raise self._unusable(error) from None
 
     @classmethod
-    def detached(cls) -> Self:
+    def detached(cls, unix_s: Callable[[], float] = time.time) -> Self:
         """Return empty books that store nothing until `attach`."""
-        books = cls()
+        books = cls(None, unix_s)
         books._db.execute("PRAGMA query_only = ON")
         books.is_failing = True
         return books
@@ -401,11 +419,18 @@ class Books:
         return next(((model, Usage(*usage)) for model, *usage in rows), None)
 
     def add_gpu_costs(
-        self, credits_by_model: dict[str, float], day: str = "", costs: EngineCosts | None = None, output_tokens: int | None = None
+        self,
+        credits_by_model: dict[str, float],
+        day: str = "",
+        costs: EngineCosts | None = None,
+        output_tokens: int | None = None,
+        prompt_tokens: int = 0,
     ) -> bool:
-        """`output_tokens` are those that the node's own users have received in the same time, from any engine."""
+        """The tokens are those of the node's own users in the same time, on any engine."""
         day = day or self.today
         statements: list[_Statement] = [] if output_tokens is None else [(_ADD_OWN_USE, (day, output_tokens))]
+        if prompt_tokens:
+            statements.append((_ADD_OWN_PROMPTS, (day, prompt_tokens)))
         statements += [(_ADD_GPU_COST, (day, *item)) for item in credits_by_model.items()]
         if costs and costs.always_on:
             statements.append((_ADD_ENGINE_COSTS, (day, *astuple(costs))))
@@ -424,11 +449,31 @@ class Books:
         [sums] = self._read("SELECT total(spent), total(always_on) FROM engine_bills WHERE is_dry_run = ?", (is_dry_run,))
         return sums[0], sums[1]
 
-    def own_use(self, since: str, until: str) -> int | None:
-        """Return the output tokens of the node's own users; None if it has run in the period without counting them."""
-        by_day = dict.fromkeys(day for (day,) in self._read(_DAYS_WITH_COSTS)) | dict(self._read("SELECT * FROM own_use"))
-        tokens = [output for day, output in by_day.items() if since <= day <= until]
-        return None if None in tokens else sum(filter(None, tokens))
+    def engine_costs_by_day(self) -> dict[str, EngineCosts]:
+        return {day: EngineCosts(*costs) for day, *costs in self._read("SELECT * FROM engine_costs")}
+
+    def own_use(self) -> dict[str, int | None]:
+        """Return the output tokens of the node's own users by day; None if it has run without counting them."""
+        return dict.fromkeys(day for (day,) in self._read(_DAYS_WITH_COSTS)) | dict(self._read("SELECT * FROM own_use"))
+
+    def own_tokens(self, since: str, until: str) -> tuple[int, int]:
+        """Return the prompt and output tokens of those users, as far as they were counted."""
+        query = """SELECT (SELECT total(tokens) FROM own_prompts WHERE day BETWEEN ?1 AND ?2),
+        (SELECT total(output) FROM own_use WHERE day BETWEEN ?1 AND ?2)"""
+        [(prompt, output)] = self._read(query, (since, until))
+        return int(prompt), int(output)
+
+    def lost_until(self) -> str:
+        """Return the day on which these books have replaced lost ones; empty if they have not."""
+        return str(self._read("SELECT max(day) FROM losses")[0][0] or "")
+
+    def record_former_use(self, member: str, days: Iterable[tuple[str, int | None, float]]) -> None:
+        """Keep the output tokens and the GPU cost (currency) that a leaving member has stated for each day."""
+        rows = (("INSERT INTO former_use VALUES (?, ?, ?, ?)", (member, *day)) for day in days)
+        self._write(("DELETE FROM former_use WHERE member = ?", (member,)), *rows, keep=True)
+
+    def former_use(self, member: str) -> list[tuple[str, int | None, float]]:
+        return self._read("SELECT day, output, gpu_cost FROM former_use WHERE member = ?", (member,))
 
     def gpu_costs(self) -> list[tuple[str, str, float]]:
         """Return day, model and credits."""

@@ -73,6 +73,8 @@ class CreditMonitor:
             if not self._node.settings.is_invite_only:
                 advice = "send it credit from another node with `live_bridge ledger pay`"
             self._warn("days", f"{forecast}; {advice}", now_h)
+        shortage = self._warnings[0] if self._warnings else self._node.status.shortage_of_credit()
+        self._node.status.problems.show("credit", shortage, check="credit", is_warning=True)
         if max_owed is not None and owed >= max_owed:
             reason = f"sales have stopped: this node is owed {owed:g} credits, and trade.max_owed is {max_owed:g}"
             self._warn("cap", f"{reason}; collect what `live_bridge ledger settle` shows, or raise the limit", now_h)

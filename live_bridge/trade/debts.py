@@ -1,6 +1,7 @@
 """Works out who owes whom. It goes back from today's balances by the members' statements, so it agrees with them."""
 
 import asyncio
+import math
 from collections import Counter, deque
 from collections.abc import Collection, Mapping
 from contextlib import closing
@@ -14,6 +15,9 @@ from live_bridge.ledger.credit import CreditLines, settlements_for
 from live_bridge.trade.books import Books
 from live_bridge.trade.statement import LAST_DAY, Journal, Statement
 from wwwserve.market.market_config import MICRO
+
+Partners = Mapping[str, Mapping[str, int]]
+"""By former member, in the order of their leaving: the micro-credits that each peer owes it. The last peer is the keeper."""
 
 
 @dataclass(frozen=True)
@@ -44,8 +48,8 @@ def is_listed_as(micro: int, money: float, credits_per_unit: float) -> bool:
     return float(format_money(micro, credits_per_unit)) == money
 
 
-def plan_payments(owed: Mapping[str, int]) -> list[Payment]:
-    """Clear n accounts with at most n - 1 payments.
+def plan_payments(owed: Mapping[str, int], partners: Partners | None = None) -> list[Payment]:
+    """Clear all accounts: first those of former members, and then n others with at most n - 1 payments.
 
     Equal amounts pair up, and the rest go in the order of their ids. An order by amount would change the other payments whenever
     one is confirmed, while they may be on their way.
@@ -53,12 +57,22 @@ def plan_payments(owed: Mapping[str, int]) -> list[Payment]:
     left = dict(sorted(owed.items()))
     payments = []
 
-    def pay(payer: str, payee: str) -> None:
-        amount = min(-left[payer], left[payee])
+    def pay(payer: str, payee: str, amount: int = 0) -> None:
+        amount = amount or min(-left[payer], left[payee])
         payments.append(Payment(payer, payee, amount))
         left[payer] += amount
         left[payee] -= amount
 
+    for member, balances in (partners or {}).items():
+        sign = 1 if left[member] > 0 else -1
+        others = [peer for peer in balances if peer in left and peer != member]
+        peers = sorted(peer for peer in others if sign * balances[peer] > 0) or others[-1:]
+        for peer in peers:
+            amount = sign * left[member] if peer == peers[-1] else min(sign * left[member], sign * balances[peer])
+            if amount:
+                pay(*((peer, member) if sign > 0 else (member, peer)), amount)
+        if peers:
+            del left[member]
     for payer, amount in left.items():
         if amount < 0 and (payee := next((account for account in left if left[account] == -amount), None)):
             pay(payer, payee)
@@ -127,13 +141,30 @@ async def read_debts(journal: Journal, since: str, until: str) -> tuple[dict[str
     return positions, confirmed
 
 
-async def amount_listed_as(journal: Journal, payer: str, payee: str, money: float, credits_per_unit: float) -> int | None:
+async def read_partners(journal: Journal, former: Collection[str], keeper: str) -> Partners:
+    """Read with whom former members settle: those they have traded with, since later trade must not change their payments."""
+    lines, partners = CreditLines(journal.genesis), {}
+    await lines.read(journal.signed_by, journal.view.head.place)
+    with closing(Books()) as books:
+        for member in sorted(former, key=lambda member: (lines.removed_at.get(member, math.inf), member)):
+            statement = Statement(member, journal.genesis, books)
+            await statement.read(journal.pages, journal.view)
+            balances: Counter[str] = Counter()
+            for (_, _, peer), sums in statement.sums.items():
+                balances[peer] += sums["earned"] - sums["spent"] + sums["transfers"] + sums["settlements"]
+            partners[member] = {peer: micro for peer, micro in balances.items() if peer != keeper} | {keeper: balances[keeper]}
+    return partners
+
+
+async def amount_listed_as(
+    journal: Journal, payer: str, payee: str, money: float, credits_per_unit: float, partners: Partners | None = None
+) -> int | None:
     """Return the micro-credits of a payment that `ledger settle` rounds to `money`, in the latest period that has one."""
     positions, confirmed = await read_debts(journal, "", LAST_DAY)
     today = {account: position.owed for account, position in positions.items()}
 
     def find(owed: Mapping[str, int]) -> int | None:
-        planned = [one.amount_micro for one in plan_payments(owed) if (one.payer, one.payee) == (payer, payee)]
+        planned = [one.amount_micro for one in plan_payments(owed, partners) if (one.payer, one.payee) == (payer, payee)]
         return next((micro for micro in (*planned, -owed[payer]) if is_listed_as(micro, money, credits_per_unit)), None)
 
     if amount_micro := find(today):

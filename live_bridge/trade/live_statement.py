@@ -1,8 +1,9 @@
-"""Keeps the figures of a node's statement up to date for its dashboard. It reads the journal only while a browser watches."""
+"""Keeps the figures of a node's statement up to date for its dashboard and /status. It reads the journal only for them."""
 
+import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from live_bridge.errors import UserError
@@ -10,7 +11,7 @@ from live_bridge.ledger.audit import Pages
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, read_genesis
 from live_bridge.ledger.local import View
 from live_bridge.ledger.sqlite import SqliteStore
-from live_bridge.trade.books import Books
+from live_bridge.trade.books import Books, BooksError
 from live_bridge.trade.statement import Statement, ledger_file, read_store
 
 REFRESH_S = 5.0
@@ -34,26 +35,46 @@ async def read_folder(data_dir: Path) -> tuple[Pages, View]:
 
 class LiveStatement:
     def __init__(
-        self, account: str, genesis: Genesis | None, books: Books, read_journal: Callable[[], Awaitable[tuple[Pages, View]]]
+        self,
+        account: str,
+        books: Books,
+        read_journal: Callable[[], Awaitable[tuple[Pages, View]]],
+        prepare: Callable[[], Awaitable[float]],
+        spawn: Callable[[Awaitable[object]], None],
     ) -> None:
-        """Without a `genesis`, that of the journal counts."""
+        """`prepare` saves the books, and returns the credits per unit of currency."""
         self._account = account
-        self._genesis = genesis
+        self._genesis: Genesis | None = None
         self._books = books
         self._read_journal = read_journal
+        self._prepare = prepare
+        self._spawn = spawn
         self._progress: tuple[Statement, ChainEntry] | None = None  # with the last entry that it has read
+        self._reading: asyncio.Task[None] | None = None
         self._refreshed_s = -math.inf
+        self.summary: Mapping[str, float | str] | None = None  # of all days, or else an `error`; None until it is read
+        self.figures: dict[str, str] | None = None  # the same, formatted
 
     @property
-    def is_due(self) -> bool:
-        return time.monotonic() >= self._refreshed_s + REFRESH_S
+    def is_reading(self) -> bool:
+        return self._reading is not None and not self._reading.done()
 
-    async def figures(self, credits_per_unit: float) -> dict[str, str]:
-        """Return the summary of all days, or else an `error`. Each call reads only the new entries."""
+    async def refresh(self, *, is_forced: bool = False, patience_s: float | None = None) -> None:
+        """Read the new entries if that is due. The reading goes on after `patience_s`."""
+        if not self.is_reading and (is_forced or time.monotonic() >= self._refreshed_s + REFRESH_S):
+            self._reading = asyncio.create_task(self._update())
+            self._spawn(self._reading)
+        if self._reading:
+            await asyncio.wait([self._reading], timeout=patience_s)
+
+    async def _update(self) -> None:
         try:
-            return (await self._read()).figures(credits_per_unit)
+            credits_per_unit = await self._prepare()
+            statement = await self._read()
+            self.summary = statement.summary(credits_per_unit)
+            self.figures = statement.figures(credits_per_unit)
         except (OSError, ChainError, UserError) as error:
-            return {"error": f"ledger: {error}"}
+            self.summary = self.figures = {"error": str(error) if isinstance(error, BooksError) else f"ledger: {error}"}
         finally:
             self._refreshed_s = time.monotonic()
 

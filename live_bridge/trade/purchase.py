@@ -110,8 +110,8 @@ class Purchase:
         self.state = PurchaseState.RUNNING
         self._answer = answer
 
-    def unseen_tokens(self, elapsed_s: float) -> int:
-        return unseen_tokens(self._pace, self.bounds, elapsed_s)
+    def unseen_tokens(self, result: str, elapsed_s: float) -> int:
+        return unseen_tokens(self._pace, self.bounds, elapsed_s) if result == CANCELLED else 0
 
     def cost_micro(self, *, with_standby: bool = False) -> int:
         """Return what is owed; for a running purchase, what would be if its answer were complete now."""

@@ -5,15 +5,18 @@ account together with the payment. The guest's account alone limits what it pays
 """
 
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from typing import NamedTuple
 
 from live_bridge.scheduler.runner import SchedulerRunner
-from live_bridge.trade.asks import MAX_NUMBER
+from live_bridge.trade.asks import MAX_NUMBER, StandbyFacts
 from live_bridge.trade.billing import Bill
 from live_bridge.trade.books import Books
 from wwwserve.market import standby
+from wwwserve.market.action import TIERS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MICRO
+from wwwserve.market.membership import Member
 
 FIELD = "standby_micro"
 """Of a host's acceptance, and of the proof of payment that comes with the work."""
@@ -39,14 +42,22 @@ def _new_account() -> standby.Account:
     return account
 
 
+def _rate(former: int, tokens: int, span_s: float) -> float:
+    """A count that has fallen has begun again with its node."""
+    return (tokens - former if tokens >= former else tokens) / span_s
+
+
 def read_micro(value: object) -> int:
     """Parse a peer's FIELD; 0 if it is absent or malformed."""
     return value if type(value) is int and 0 <= value <= MAX_NUMBER else 0
 
 
 class StandbyAccounts:
-    def __init__(self, runner: SchedulerRunner, books: Books) -> None:
+    def __init__(self, runner: SchedulerRunner, books: Books, facts_of: Callable[[str], StandbyFacts | None]) -> None:
         self._runner = runner
+        self._facts_of = facts_of
+        self._facts: dict[str, StandbyFacts] = {}  # by member, at the last update
+        self._outsiders = _new_account()
         self.books = books
         self._accounts: defaultdict[str, standby.Account] = defaultdict(_new_account)
         self.held_micro: Counter[_Side] = Counter()  # by running requests
@@ -74,12 +85,33 @@ class StandbyAccounts:
         span_s = 0.0 if self._accrued_s is None else min(now - self._accrued_s, _MAX_SPAN_S)
         self._accrued_s = now
         before = self._dues()
-        accounts = [self._accounts[one] if view.is_member(one) else _new_account() for one in view.member_ids()]
-        view.accrue_standby(accounts, span_s, is_running=self.pays_own_rent)
+        if view.has_standby_charge() and span_s:
+            accounts = [self._accounts[one] if view.is_member(one) else _new_account() for one in view.member_ids()]
+            view.accrue_standby(self._rows(span_s), [*accounts, self._outsiders], span_s)
         changed = [(*side, due) for side, due in self._dues().items() if due != before.get(side, 0.0)]
         if changed and not self.books.is_failing:
             self.books.stage_standby(changed)
             self.books.flush()
+
+    def _rows(self, span_s: float) -> list[Member]:
+        """Return the members' rows with the rent that is needed and the tokens that were made, and last that of all outsiders.
+
+        The scheduler's rows serve the reserve: they have the rent of all engines, and a forecast that includes sold work.
+        """
+        view, earlier = self._runner.view, self._facts
+        self._facts = {member: facts for member in view.member_ids() if (facts := self._facts_of(member))}
+        rows, outsiders = [], view.row_of_outsiders()
+        for index, member in enumerate(view.member_ids()):
+            rows.append(row := view.gossip_row(index))
+            if facts := self._facts.get(member):
+                former = earlier.get(member, facts)
+                row.demand_tps = [_rate(former.own_tokens, facts.own_tokens, span_s), *[0.0] * (TIERS - 1)]
+                row.rent = row.rent if row.withdrawn else facts.needed_rent
+                if view.is_member(member) and view.shares_rent_with(member):
+                    outsiders.demand_tps[0] += _rate(former.sold_tokens, facts.sold_tokens, span_s)
+        if self.pays_own_rent:  # it is no guest
+            rows[0].withdrawn = 0
+        return [*rows, outsiders]
 
     def _free(self, side: _Side) -> float:
         return self.due(side) - self.held_micro[side] / MICRO

@@ -36,10 +36,10 @@ from live_bridge.network.roster import Roster
 from live_bridge.node import control
 from live_bridge.node.command_client import command_client
 from live_bridge.node.stored_settings import command_plan, command_settings, joined_url, stored_overrides
-from live_bridge.tables import csv_text, print_csv, print_table, printable
+from live_bridge.tables import csv_text, print_csv, print_json, print_table, printable
 from live_bridge.trade import worth
 from live_bridge.trade.asks import Usage
-from live_bridge.trade.books import Books, BooksError
+from live_bridge.trade.books import Books, BooksError, describe_unsaved
 from live_bridge.trade.tabs import Tab
 from wwwserve.market.market_config import MICRO
 
@@ -263,14 +263,19 @@ class Statement:
         self._penalty_day = ""
         return True
 
-    def figures(self, credits_per_unit: float) -> dict[str, str]:
+    def summary(self, credits_per_unit: float) -> dict[str, float]:
         """Return the amounts of the summary, in currency, and the requests sold and bought."""
         totals = Counter(dict.fromkeys(MONEY, 0))
         for (day, _, _), sums in self.sums.items():
             if self._since <= day <= self._until:
                 totals.update(sums)
-        counts = {key: f"{totals[key]:,}" for key in ("sold", "bought")}
-        return worth.figures(totals, self._books.engine_costs(self._since, self._until), credits_per_unit) | counts
+        counts = {key: totals[key] for key in ("sold", "bought")}
+        return worth.amounts(totals, self._books.engine_costs(self._since, self._until), credits_per_unit) | counts
+
+    def figures(self, credits_per_unit: float) -> dict[str, str]:
+        """The same, as the command prints it."""
+        summary = self.summary(credits_per_unit)
+        return worth.figures(summary) | {key: f"{summary[key]:,}" for key in ("sold", "bought")}
 
     def rows(self, by: Sequence[str]) -> list[list[str]]:
         """Return the cells of each group: those of `by`, COUNTS and MONEY."""
@@ -298,12 +303,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--by", default=",".join(KEYS), metavar="KEY,KEY", help="what to group by: day, month, model, peer (default: %(default)s)"
     )
     add_period_arguments(parser)
-    add_csv_arguments(parser)
+    add_format_arguments(parser)
     control.add_node_arguments(parser)
 
 
-def add_csv_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--csv", action="store_true", help="print CSV instead of a table")
+def add_format_arguments(parser: argparse.ArgumentParser, what: str = "CSV instead of a table") -> None:
+    formats = parser.add_mutually_exclusive_group()
+    formats.add_argument("--csv", action="store_true", help=f"print {what}")
+    formats.add_argument("--json", action="store_true", help="print everything as one JSON object")
     parser.add_argument("--excel", action="store_true", help="print CSV with the byte order mark that Excel needs to read UTF-8")
 
 
@@ -353,7 +360,9 @@ def run(args: argparse.Namespace) -> int:
     data_dir = node_folder(args, settings)
     with closing(Books(data_dir)) as books:
         statement = asyncio.run(read_statement(settings, data_dir, books, since, until))
-        if args.csv or args.excel:
+        if args.json:
+            _print_json(statement, by, args, asyncio.run(network_rate(args.config, data_dir, statement.genesis)))
+        elif args.csv or args.excel:
             _print_csv(statement, by, for_excel=args.excel)
             sys.stderr.writelines(statement.notes())
         else:
@@ -364,8 +373,18 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
+async def require_saved_books(data_dir: Path, until: str) -> None:
+    """Have a running node save its books. Raises BooksError if they still lack a part of the period."""
+    day = ""
+    with suppress(UserError):
+        day = await control.command(data_dir, "unsaved_since")
+    if "" < day <= until:
+        raise BooksError(describe_unsaved(data_dir, day))
+
+
 async def read_statement(settings: NodeSettings, data_dir: Path, books: Books, since: str, until: str) -> Statement:
     account = load(data_dir / "node.key").id
+    await require_saved_books(data_dir, until)
     try:
         async with open_journal(settings, data_dir) as journal:
             if account not in journal.view.accounts:
@@ -456,6 +475,22 @@ def _has_left(data_dir: Path, genesis: Genesis) -> bool:
         return genesis.public not in Roster.load(data_dir).genesis
     rate = SignedRate.load(data_dir)
     return not rate.is_signed_by(bytes.fromhex(genesis.public)) if rate else joined_url(data_dir) is not None
+
+
+def _print_json(statement: Statement, by: Sequence[str], args: argparse.Namespace, rate: float | None) -> None:
+    kinds = dict.fromkeys(by, str) | dict.fromkeys(COUNTS, int) | dict.fromkeys(MONEY, float)
+    rows = [{key: kinds[key](cell) for key, cell in zip((*by, *COUNTS, *MONEY), row, strict=True)} for row in statement.rows(by)]
+    print_json(
+        {
+            "since": args.since,
+            "until": args.until,
+            "credits_per_unit": rate,
+            "summary": statement.summary(rate) if rate else None,
+            "rows": rows,
+            "ledger_balance": statement.balance_micro / MICRO,
+            "notes": [note.strip() for note in statement.notes()],
+        }
+    )
 
 
 def _print_csv(statement: Statement, by: Sequence[str], *, for_excel: bool) -> None:

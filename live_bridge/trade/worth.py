@@ -66,7 +66,7 @@ def money_format(amounts: Iterable[float]) -> str:
     return "z,.2f" if max(amounts, default=0.0) >= 1.0 else "z,.4f"
 
 
-def figures(totals: Mapping[str, int], costs: EngineCosts, credits_per_unit: float) -> dict[str, str]:
+def amounts(totals: Mapping[str, int], costs: EngineCosts, credits_per_unit: float) -> dict[str, float]:
     """Take the totals of a statement in micro-credits, and the recorded costs of the same period."""
     money = {key: micro / MICRO / credits_per_unit for key, micro in totals.items()}
     unrecorded = costs.unrecorded(totals["gpu_cost"] / MICRO, credits_per_unit)
@@ -76,6 +76,11 @@ def figures(totals: Mapping[str, int], costs: EngineCosts, credits_per_unit: flo
     money["alone"] = costs.always_on + unrecorded
     money["balance"] = money["alone"] - money["outlay"]
     money["unrecorded"] = unrecorded
+    return {key: money[key] for key in (*_LABELS, "unrecorded")}
+
+
+def figures(money: Mapping[str, float]) -> dict[str, str]:
+    """Format the result of `amounts`."""
     spec = money_format(money[key] for key in _LABELS)
     return {key: format(money[key], f"+{spec}" if key == "balance" else spec) for key in (*_LABELS, "unrecorded")}
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from wwwserve.market.action import TIERS
-from wwwserve.market.autoscaler import cheapest_set
+from wwwserve.market.autoscaler import cheapest_set, forecast
 from wwwserve.market.autoscaler.cheapest_set import Candidate
 from wwwserve.market.autoscaler.routing import sells
 from wwwserve.market.capacity import is_rival, mixed_goodput
@@ -69,7 +69,8 @@ def _is_host(node: Provider, row: Member) -> bool:
 
 
 @jit
-def _cheapest_rent(node: Provider, rows: Sequence[Member], scratch: Sequence[Candidate], members: range) -> float:
+def cheapest_rent(node: Provider, rows: Sequence[Member], scratch: Sequence[Candidate], members: range) -> float:
+    """The rent of the cheapest members that cover the reserve."""
     end = node.first
     for index in members:
         if takes_part(node, rows[index]):
@@ -96,8 +97,8 @@ def _survey(
         account.use_tps += weight * (is_user * up_to(row.demand_tps, TIERS - 1) - account.use_tps)
         use_tps += account.use_tps
         hosts_rent += row.rent * _is_host(node, row)
-    is_needed = node.market_age_s > 0.0 and hosts_rent > 0.0
-    return Pool(use_tps, hosts_rent, min(hosts_rent, _cheapest_rent(node, rows, scratch, members)) if is_needed else 0.0)
+    is_needed = not forecast.is_idle(node) and hosts_rent > 0.0
+    return Pool(use_tps, hosts_rent, min(hosts_rent, cheapest_rent(node, rows, scratch, members)) if is_needed else 0.0)
 
 
 @hot

@@ -15,7 +15,7 @@ from contextlib import redirect_stdout
 from datetime import UTC, datetime
 from pathlib import Path
 
-from . import accidents, accounts, invariants  # noqa: F401 - importing the first registers its faults
+from . import accidents, accounts, bills, invariants  # noqa: F401 - importing the first registers its faults
 from .cluster import POLICIES, SimulatedCluster
 from .faults import FAULTS, long_outage
 from .hooks import seed_randomness
@@ -31,6 +31,9 @@ def parse_arguments():
     seeds = argparse.ArgumentParser(add_help=False)
     seeds.add_argument("--seeds", type=int, nargs="+", default=[0], metavar="SEED")
     parser = argparse.ArgumentParser(f"python -m {__package__}", description=__doc__, parents=[seeds])
+    parser.add_argument(
+        "--bills", action="store_true", help="check a pool's bills over a month's end; ignores the next ten options"
+    )
     parser.add_argument("--nodes", type=int, choices=range(3, 9), help="default: 3 or 4")
     parser.add_argument("--market", choices=("open", "quotes", "wwwserve"), help="default: wwwserve in every fifth seed, else open")
     parser.add_argument("--policy", choices=POLICIES, help="default: ppo_router in odd seeds of the open market, else the default")
@@ -85,7 +88,7 @@ def run_seed(kernel, seed, args, folder):
     kernel.epoch_s = args.start.replace(tzinfo=args.start.tzinfo or UTC).timestamp()
     seed_randomness(kernel, seed)
     with redirect_stdout(io.StringIO()):  # of operators' commands
-        summary, violations = kernel.run(simulate(kernel, seed, args))
+        summary, violations = kernel.run((bills.simulate if args.bills else simulate)(kernel, seed, args))
     print(f"seed {seed}: {summary}, {kernel.now_s:.0f} s in {time.process_time():.1f} CPU s")
     for name, texts in violations.items():
         if texts:

@@ -144,7 +144,8 @@ class Member:
 
     async def settle(self, month):
         """Return what `live_bridge ledger settle` prints for a month."""
-        args = argparse.Namespace(since=month, until=month, data_dir=self.data_dir, config=None, rate=None, csv=False, excel=False)
+        args = argparse.Namespace(since=month, until=month, data_dir=self.data_dir, config=None, rate=None)
+        vars(args).update(csv=False, excel=False, json=False)
         with redirect_stdout(io.StringIO()) as output:
             await credit_cli.settle(args)
         return output.getvalue()

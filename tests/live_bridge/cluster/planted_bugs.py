@@ -1,6 +1,13 @@
 """Bugs for `--plant`, which show that the invariants can fail. None has an effect until a fault strikes."""
 
+import math
+import time
+
+from live_bridge.api.sizing import RequestSizer
+from live_bridge.engine.controller import EngineController
 from live_bridge.execution import retry
+from live_bridge.ledger.steady_clock import Calendar
+from live_bridge.scheduler.view import SchedulerView
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.tabs import Tabs
@@ -37,4 +44,26 @@ def never_replace_sellers():
     retry._after_peer = lambda *_: retry.FINISH
 
 
-BUGS = {bug.__name__: bug for bug in (forget_escrows, book_refunds_as_spent, ignore_own_vouchers, never_replace_sellers)}
+def book_refused_starts():
+    EngineController._confirmed_s = lambda *_: math.inf
+
+
+def count_events_as_tokens():
+    RequestSizer.made_tokens = lambda _, job: job.tokens
+
+
+def charge_for_needless_engines():
+    SchedulerView.needed_rent = lambda view: view.gossip_row().rent
+
+
+def date_by_the_system_clock():
+    Calendar.__call__ = lambda _: time.time()
+
+
+BUGS = {
+    bug.__name__: bug
+    for bug in (
+        *(forget_escrows, book_refunds_as_spent, ignore_own_vouchers, never_replace_sellers),
+        *(book_refused_starts, count_events_as_tokens, charge_for_needless_engines, date_by_the_system_clock),  # for --bills
+    )
+}

@@ -80,3 +80,29 @@ def test_a_planted_bug_in_retries_is_found_and_the_printed_command_repeats_it_wi
     assert len(event_logs(first)) >= 4
     assert event_logs(first) == event_logs(second)
     assert re.search(r"digest \w+", first)[0] in second
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        5,
+        *(pytest.param(seed, marks=pytest.mark.long) for seed in (6, 9)),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1000, 1100)),
+    ],
+)
+def test_bills_match_what_machines_and_users_have_counted(seed):
+    run(f"{COMMAND} --bills --seeds {seed}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "seed", "check"),
+    [
+        ("book_refused_starts", 3, "statements_have_the_rent_and_the_tokens"),
+        ("count_events_as_tokens", 3, "keys_pay_by_their_tokens"),
+        ("charge_for_needless_engines", 10, "outlays_follow_the_use"),
+        ("date_by_the_system_clock", 3, "keys_pay_by_their_tokens"),
+    ],
+)
+def test_a_planted_bug_in_bills_is_found(bug, seed, check):
+    assert check in run(f"{COMMAND} --bills --seeds {seed} --plant {bug}", status=1)

@@ -46,3 +46,14 @@ async def test_a_ledger_that_starts_with_a_contradicted_clock_waits_for_its_corr
         assert not ledger.clock.has_stepped
         ledger.clock.witness(wall.s)
         assert (await ledger.view()).at_us < 60e6
+
+
+@pytest.mark.parametrize("is_trusted", [False, True])
+def test_a_calendar_ignores_a_jump_and_a_strangers_ledger(monkeypatch, is_trusted):
+    wall = FakeWallClock()
+    right_s = wall.s
+    monkeypatch.setattr(time, "time", wall)
+    calendar = steady_clock.Calendar()
+    wall.s += STEP_S
+    calendar.follow(lambda: right_s - STEP_S, is_trusted=is_trusted)
+    assert calendar() == pytest.approx(right_s - STEP_S if is_trusted else right_s, abs=30)

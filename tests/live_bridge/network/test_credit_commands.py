@@ -162,3 +162,47 @@ async def test_the_pool_agrees_with_the_statements_and_money_clears_a_debt(tmp_p
         assert "--money must be at most the 1.29" in await run(ann, *confirm, "--money=1.40", status=2)
         assert (await run(ann, *confirm, "--money=1.29")).endswith("now owes 0\n")
         assert "already confirmed" in await run(ann, *confirm, "--money=1.29")
+
+
+@pytest.mark.e2e
+async def test_lines_follow_the_founders_rent_and_a_leaver_keeps_its_name_its_use_and_its_payments(tmp_path, capsys):
+    async def run(at, *args):
+        capsys.readouterr()
+        assert await asyncio.to_thread(main, [*args, "--data-dir", str(nodes.data_dirs[at])]) == 0, capsys.readouterr()
+        return capsys.readouterr()
+
+    async def settlement(at):
+        return json.loads((await run(at, "ledger", "settle", "--json")).out)
+
+    async def have_their_lines():
+        return [member["line"] for member in (await settlement(keeper))["members"]] == [62 * 24 * 2 * 400] * 2
+
+    keeper, bob, cas = range(3)
+    async with owners(tmp_path) as nodes:
+        trade = {"price": [{"prompt": 0, "output": 10**6}], "max_price": [{"prompt": 10**6, "output": 10**6}]}
+        address = f"127.0.0.1:{reserve_ports(1)[0]}"
+        await nodes.start(keeper, engine={"cost_per_hour": 2}, market=nodes.market, members={"address": address}, trade=trade)
+        token, line = await run(keeper, "invite")
+        assert "may owe up to 2976.00 " in line
+        await nodes.start(bob, join=token.splitlines(), trade=trade)
+        await nodes.until(nodes.bob_buys)
+        await nodes.until(have_their_lines)
+
+        await nodes.tell(bob, signal.SIGTERM)
+        await nodes.revive(bob)
+        statement = json.loads((await run(bob, "statement", "--json")).out)
+
+        async def status_has_all_days():
+            return ((await nodes.get("/status", bob))["statement"] or {}).get("spent") == statement["summary"]["spent"] > 0
+
+        await nodes.until(status_has_all_days)
+        await run(bob, "members", "leave")
+        await nodes.start(cas, join=await nodes.invite(keeper))
+        settlements = [await settlement(at) for at in (keeper, bob, cas)]
+        [payment] = settlements[keeper]["due"]
+        assert (payment["payer"]["name"], payment["payer"]["is_member"]) == ("bob", False)
+        assert all(one["due"] == [payment] for one in settlements)
+        bought = sum(row["output_tokens"] for row in statement["rows"])
+        assert all(next(row for row in one["pool"] if row["name"] == "bob")["output_tokens"] == bought for one in settlements)
+        await run(keeper, "ledger", "confirm", "bob", "--money", str(payment["currency"]), "--reference", "last")
+        assert (await settlement(cas))["due"] == []

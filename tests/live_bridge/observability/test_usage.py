@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from live_bridge.cli import main
 from live_bridge.execution.usage import token_counts
 from live_bridge.observability.metrics import MOST_MODELS, NodeMetrics
-from live_bridge.observability.usage import share_outlay
+from live_bridge.observability.usage import LOST, share_outlay
 from live_bridge.observability.usage_store import FILE, read_usage
 from live_bridge.trade.statement import LAST_DAY
 from tests.live_bridge.api.sites import RERANK, TEXT, buyer_and_seller, site, until
@@ -186,3 +186,31 @@ def test_names_of_models_are_bounded_in_number_and_length() -> None:
     assert {metrics.bounded_name(name) for name in ("m" * 10_000, "m \ud83d")} == {"other"}
     assert len({metrics.bounded_name(f"model {number}") for number in range(MOST_MODELS + 50)}) == MOST_MODELS + 1
     assert metrics.bounded_name("model 0") == "model 0"
+
+
+@pytest.mark.long
+async def test_no_key_pays_for_lost_usage_and_lost_books_give_no_outlay(tmp_path, settings, command):
+    async def bill():
+        return json.loads(await command("usage", "--data-dir", folder, "--by", "key", "--json"))
+
+    async def lose(name):
+        await nodes.tell(0, signal.SIGTERM)
+        for path in folder.glob(f"{name}*"):
+            path.unlink()
+        await nodes.revive(0)
+
+    async with Engine() as engine, running_nodes(tmp_path, [engine], **settings) as nodes:
+        [folder] = nodes.data_dirs
+        for name in ["alice"] * 9:
+            await nodes.ask(headers=key(name))
+        while not (await bill())["outlay"]:
+            await asyncio.sleep(0.1)
+        assert [row["key"] for row in (await bill())["rows"]] == ["alice"]
+        await lose(FILE)
+        await nodes.ask(headers=key("bob"))
+        gap = await bill()
+        assert {row["key"]: row["outlay"] / gap["outlay"] for row in gap["rows"]} == pytest.approx(
+            {LOST: 0.9, "bob": 0.1}, abs=0.02
+        )
+        await lose("books.sqlite")
+        assert [(row["key"], row["outlay"]) for row in (await bill())["rows"]] == [("bob", None)]

@@ -7,6 +7,7 @@ from unittest.mock import Mock, PropertyMock, patch
 
 import pytest
 
+from live_bridge.observability.token_counts import TokenCounts
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.trade.accountant import Accountant
 from live_bridge.trade.books import Books
@@ -48,7 +49,7 @@ async def booking(folder, *machines, peers=(HOST,), standby=None):
 
     with closing(Books()) as books, patch.object(OwnEngine, "peers_of_model", PropertyMock(return_value=peers)):
         async with virtual_node(folder, *machines, **EAGER, miss_worth_s=5) as node:
-            node.node.status.output_tokens = 0
+            node.node.status.token_counts = TokenCounts()
             node.node.directory.records = list
             node.node.spawn.side_effect = asyncio.ensure_future
             accountant = Accountant(node.node, node.fleet, Mock(books=books, cashier=None, standby=standby))
@@ -140,3 +141,15 @@ async def test_an_engine_whose_stop_fails_still_costs_rent_and_so_owes_no_standb
         node.decide(RELEASE)
         await asyncio.sleep(5.0)
         assert (await rates())[0] == standby.pays_own_rent == stop_fails
+
+
+@pytest.mark.parametrize("faults", [["refused"] * 99, ["refused"] * 3, ["under way"] * 2, ["dies"] * 99])
+@in_virtual_time
+async def test_a_start_costs_rent_only_while_its_machine_is_on(tmp_path, faults):
+    machine = Machine("a", cost_per_hour=RENT)
+    async with booking(tmp_path, machine) as (node, rates):
+        await release_all(node)
+        machine.faults, before_s = [*faults], machine.on_s
+        node.decide(START)
+        booked, _ = await rates(100)
+        assert booked == pytest.approx((machine.on_s - before_s) / 100, abs=0.06)

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from live_bridge.observability.faults import NetworkProblems
 from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler.view import Balance
 from live_bridge.trade.books import Books
@@ -92,3 +93,17 @@ def test_the_alert_rules_use_metrics_that_a_node_exports():
 @pytest.mark.skipif(not PROMTOOL, reason="needs promtool: make prometheus")
 def test_the_alert_rules_pass_their_promtool_tests():
     subprocess.run([PROMTOOL, "test", "rules", ROOT / "deploy/alerts_test.yaml"], check=True)
+
+
+def test_credit_that_runs_out_within_a_week_is_a_problem_until_it_is_settled():
+    with closing(Books()) as books:
+        node = node_with(100)
+        node.status.problems, node.status.shortage_of_credit = NetworkProblems(print), str
+        monitor = CreditMonitor(node, books)
+        books.turnover.spent = 900
+        for _ in range(2):  # the first learns the line
+            monitor.update(LINES, 0.0, None)
+        assert node.status.problems.text_of("credit").startswith("credit runs out in")
+        node.runner.view.balance.return_value = Balance(10**6 * MICRO, 0, 0, 0)
+        monitor.update(LINES, 0.0, None)
+        assert not node.status.problems.report()

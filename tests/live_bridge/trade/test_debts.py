@@ -168,3 +168,35 @@ def test_invalid_commands_are_refused(args, named, tmp_path, capsys):
     (tmp_path / "node.key").touch()
     assert main(["ledger", *args, "--data-dir", str(tmp_path)]) == 2
     assert named in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_later_trade_and_later_leavers_change_no_payment_of_a_former_member(seed):
+    def trade(members):
+        for _ in range(rng.randint(0, 6)):
+            buyer, seller = rng.sample(members, 2)
+            micro = rng.randint(1, 100)
+            balances[buyer][seller] -= micro
+            balances[seller][buyer] += micro
+
+    def payments(*former):
+        owed = {member: sum(of_peers.values()) for member, of_peers in balances.items()}
+        planned = plan_payments(owed, {member: balances[member] for member in former})
+        for payment in planned:
+            owed[payment.payer] += payment.amount_micro
+            owed[payment.payee] -= payment.amount_micro
+        assert not any(owed.values()) and all(payment.amount_micro > 0 for payment in planned)
+        return planned
+
+    def of(member, planned):
+        return [payment for payment in planned if member in (payment.payer, payment.payee)]
+
+    rng, members = random.Random(seed), ["first", "second", "a", "b", "keeper"]
+    balances = {member: dict.fromkeys(members, 0) for member in members}
+    trade(members)
+    told_first = of("first", payments("first"))
+    trade(members[1:])
+    told_second = of("second", payments("first", "second"))
+    trade(members[2:])
+    assert [of(member, payments("first", "second")) for member in members[:2]] == [told_first, told_second]
+    assert all(balances[payment.payer][payment.payee] < 0 for payment in told_first), "it pays only those it owes"

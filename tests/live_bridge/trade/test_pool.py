@@ -68,7 +68,7 @@ async def test_a_member_gets_answers_for_valid_periods_and_at_a_limited_rate(mon
         return response.send.call_args.args[0]
 
     monkeypatch.setattr("live_bridge.peers.use.time", Mock(monotonic=lambda: 0.0))
-    exchange = UseExchange(Mock(), Mock(), AsyncMock(return_value=Use(**USE)), lambda peer: peer != "stranger")
+    exchange = UseExchange(Mock(), Mock(), Mock(use=AsyncMock(return_value=Use(**USE))), lambda peer: peer != "stranger")
     assert [await status("ann") for _ in range(31)] == [200] * 30 + [429]
     assert [await status("bob", since) for since in ("2030-01-01", "May", 1)] == [200, 400, 400]
     assert await status("stranger") == 403

@@ -180,7 +180,7 @@ async def test_a_released_node_accrues_a_charge_unless_its_engine_still_runs(pay
     assert not node.runs_after(300)
     host = node.scheduler.world.row[node.scheduler.peers.index["ann"]]
     host.rent, host.standing, node.scheduler.world.row[0].demand_tps[0] = 0.001, CHOSEN, 10.0
-    accounts = StandbyAccounts(runner_of(node.scheduler, Mock(now=Mock(side_effect=[0.0, 15.0]))), memory_books())
+    accounts = StandbyAccounts(runner_of(node.scheduler, Mock(now=Mock(side_effect=[0.0, 15.0]))), memory_books(), {}.get)
     accounts.pays_own_rent = pays_own_rent
     await accounts.accrue()
     await accounts.accrue()

@@ -4,6 +4,7 @@ import asyncio
 import math
 import random
 from contextlib import closing
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -128,7 +129,7 @@ def test_the_summary_keeps_gpu_costs_in_currency_and_names_those_without_a_savin
         "standby_paid": 80e6,
         "standby_received": 400e6,
     }
-    _, *amounts, note, _ = worth.summary(worth.figures(totals, costs, 400.0), 400.0).splitlines()
+    _, *amounts, note, _ = worth.summary(worth.figures(worth.amounts(totals, costs, 400.0)), 400.0).splitlines()
     assert [line.split()[-1] for line in amounts] == ["8.00", "1.50", "1.00", "0.50", "0.20", "7.00", "12.00", "+5.00"]
     assert "booked 2.00 of the GPU cost" in note
 
@@ -157,19 +158,23 @@ async def test_the_dashboards_figures_follow_the_statement_and_read_each_entry_o
     async def read_journal():
         return pages, await ledger.view()
 
+    async def figures():
+        await live.refresh(is_forced=True)
+        return live.figures
+
     async with traders(has_vouchers=has_vouchers) as pair:
         ledger = pair.ledger
-        live, head = LiveStatement(BUYER.id, pair.ledger.genesis, pair.books, read_journal), 1
+        live, head = LiveStatement(BUYER.id, pair.books, read_journal, AsyncMock(return_value=1e-6), Mock()), 0
         for ending in "complete", "late", "complete":
             await buy(pair, ending)
             if has_vouchers and ending == "late":
                 await pair.clear()
             read, whole = [], statement.Statement(BUYER.id, pair.ledger.genesis, pair.books)
             await whole.read(pair.ledger.store.journal, await pair.ledger.view())
-            assert await live.figures(1e-6) == whole.figures(1e-6) and whole.figures(1e-6)["spent"] != "0.0000"
+            assert await figures() == whole.figures(1e-6) and whole.figures(1e-6)["spent"] != "0.0000"
             assert min(read) == head
             head = max(read)
         if not has_vouchers:
             async with traders() as restored:
                 ledger = restored.ledger
-                assert (await live.figures(1e-6))["spent"] == "0.0000", "a ledger that has lost entries is read again"
+                assert (await figures())["spent"] == "0.0000", "a ledger that has lost entries is read again"

@@ -120,12 +120,12 @@ class Traders:
         began_s = wall.s
         self._clock = SimpleNamespace(now=lambda: wall.s - began_s, to_wall_seconds=float, time_scale=1.0)
         settings = {"trade.price": [{"prompt": PROMPT_MICRO, "output": OUTPUT_MICRO}]} | seller_settings
-        node = self._node(SELLER, settings, directory=Mock(get=lambda _: None), spawn=self.spawn)
+        node = self._node(SELLER, settings, directory=Mock(get=lambda _: None, models_of=lambda _: {}), spawn=self.spawn)
         models = Mock(own={"m": {}}, context=lambda _: CONTEXT)
         engine_client = engine_client_with(self._run_engine)
         self.receivable = 0.0
         cashier = self._cashier(node, self.sellers_books, self.wallets[1], BUYER)
-        self.sellers_standby = StandbyAccounts(node.runner, self.sellers_books)
+        self.sellers_standby = StandbyAccounts(node.runner, self.sellers_books, {}.get)
         self.server = DelegationServer(
             node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable, cashier, self.sellers_standby
         )
@@ -160,7 +160,7 @@ class Traders:
             return work.close() if self.is_buyer_dead else self.spawn(work)
 
         record = SimpleNamespace(public=SELLER.public, models={"m": CONTEXT})
-        directory = SimpleNamespace(get=lambda _: record, models_of=lambda _: record.models)
+        directory = SimpleNamespace(get=lambda _: record, models_of=lambda _: record.models, standby_of={}.get)
         self.node = self._node(BUYER, self._buyer_settings, directory=directory, spawn=spawn)
         self.node.runner.dispatch = Mock()
         self.node.runner.scheduler.world.account[0].credit_micro = self.ledger.genesis.initial_credit_micro
