@@ -14,7 +14,8 @@ from benchmarks.measure import command_line
 from benchmarks.published import Found
 from benchmarks.served.__main__ import CONTROL, SEED, SHIPPED
 from benchmarks.study import TARGET, UNCAPPED, cached, simulation_of
-from wwwserve import Simulation, scenario
+from live_bridge.ledger.credit import default_line
+from wwwserve import Simulation, scenario, terms
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.owners import ALONE
 from wwwserve.agents.evaluation.scoring import Seat, score
@@ -34,7 +35,9 @@ TRAFFIC: list[tuple[dict[str, Any], float, float]] = [
 """A workload, and the range of one owner's requests per s in the day's peak."""
 RECORDINGS = "azure2024_conv", "azure2024_code", "servegen_m_large", "servegen_m_mid"
 DAY_S = 86_400
-TEST_DAY = {"env.recorded.split": "test", "market.initial_credit": 100_000_000}
+TEST_DAY = {"env.recorded.split": "test"}
+MONTH_DAYS = 31
+CREDIT = "market.initial_credit"
 MIN_ATTAINMENT = 0.99
 """Of each owner alone. One whose GPU is too small for its users would make the pool look better."""
 EACH_ALONE = "each alone, always on"
@@ -45,6 +48,7 @@ CASES: dict[str, tuple[Seat, dict[str, Any]]] = {
     DEFAULT: (SHIPPED, {}),
     RULES: (CONTROL, {}),
     "the same, without the standby charge": (CONTROL, UNCAPPED),
+    f"`{OPEN.policy}`, with unlimited credit": (SHIPPED, {CREDIT: 100_000_000}),
 }
 
 
@@ -78,9 +82,15 @@ def play(simulation: Simulation, seat: Seat) -> dict[str, Any]:
     return {name: values[0].round(4).tolist() for name, values in columns.items()}
 
 
+def _credit_of_a_day(pool: Scenario) -> int:
+    """Return a day's part of the default line, with the first owner as the founder. Debts then reach it as in a month."""
+    line = default_line(terms(OPEN.market).initial_credit, pool.providers[0].cost_per_hour or 0.0, pool.reward.gpu_cost)
+    return round(line / MONTH_DAYS)
+
+
 def _day(pool: Scenario, case: str) -> Any:
     seat, settings = CASES[case]
-    simulation = simulation_of(pool, TEST_DAY | settings)
+    simulation = simulation_of(pool, TEST_DAY | {CREDIT: _credit_of_a_day(pool)} | settings)
     inputs = ["benchmarks.pooling:play", simulation.env, simulation.market, seat]
     return cached(Path("runs/pooling", pool.name), inputs, partial(play, simulation, seat))
 

@@ -202,7 +202,6 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "check": live.check_tables,
     "sizing": live.sizing_table,
     "first_report": live.first_report_text,
-    "dry_runs": live.dry_runs_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
 }

@@ -13,7 +13,6 @@ from live_bridge.tools.check.planning import tuned_rule_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
 from live_bridge.tools.check.report import first_text
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
-from live_bridge.tools.check.variants import QUICK_START_S, SLOW_START_S
 from wwwserve.agents.benchmark.reports import markdown
 
 LOCAL_FLAGS = "--out=", "--python="
@@ -79,24 +78,3 @@ def sizing_table(results: Mapping[str, Any]) -> str:
         for row in results["rows"]
     ]
     return markdown([f"`{results['profile']}` engines", "start (s)", "hours", "stated chance", '"better"', "false winners"], rows)
-
-
-def dry_runs_table(results: Mapping[str, Any]) -> str:
-    rows = []
-    for host, runs in results["hosts"].items():
-        profile, _, sharers = host.partition("/")
-        for seed, run in enumerate(runs):
-            variants = run["variants"]
-            [own] = [one for one in variants if one["slowdown"] == 1 and one["start_s"] not in (QUICK_START_S, SLOW_START_S)]
-            worst = min(variants, key=lambda one: one["gain_percent"])
-            described = (
-                f"{own['gain']:+.0f}",
-                f"{run['lead']:+.0f}",
-                f"{own['cost_percent']:.0f}%",
-                f"{own['attainment_percent']:.2f}%",
-            )
-            least = f"{worst['gain_percent']:.0f}% (x {worst['slowdown']:g}, {worst['start_s']:.0f} s)"
-            name = f"{f'1/{sharers} of ' if sharers else ''}`{profile}`"
-            rows.append(["" if seed else name, str(seed), *described, f"{own['gain_percent']:.0f}%", least])
-    gains = "gain over always on", "over the rule", "cost", "attainment", "episodes with a gain", "on the worst engines"
-    return markdown(["four engines", "seed", *gains], rows)

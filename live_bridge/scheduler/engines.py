@@ -247,7 +247,7 @@ class OwnEngine:
             make_or_buy.record_sale(self.node, self.world.terms[0], bill_micro)
 
     def price(self, record: Any, offer: OfferReceived | QuoteRequested, now: float) -> tuple[payment.Rates, payment.Job, float]:
-        """Return the rates for a peer's request, the costs of one sequence, and the part of its quote (misses) that they charge for.
+        """Return the rates for a peer's request, one sequence's costs, and the part of its quote (misses) that they charge for.
 
         Each of its sequences is priced like a request of its own.
         """
