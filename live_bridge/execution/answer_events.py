@@ -57,8 +57,8 @@ _QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamRes
 """In a stream of /v1/messages, vLLM fails to parse its own error, and sends an `internal_error` that quotes the end of it."""
 _SAMPLED_EVERY = 8
 """Of the events of a stream, for the tokens in each."""
-_TOKEN = re.compile(r"\W?(?:[\u3040-\ud7a3]{1,4}|[^\W\d]{1,24})|\d{1,3}|\s?[^\w\s]+\s*|\s+")
-"""A word, a few characters of Chinese, Japanese or Korean, digits, signs or blanks. Common tokenizers join no two of these."""
+_TOKEN = re.compile(r"\W?(?:[\u3040-\ud7a3]{1,4}|\w{1,24})|[^\w\s]+")
+"""A word, a few characters of Chinese, Japanese or Korean, or signs. Common tokenizers join no two of these."""
 _STATUS_BY_TYPE = {
     "invalid_request_error": 400,
     "BadRequestError": 400,

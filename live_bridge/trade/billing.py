@@ -10,6 +10,8 @@ from wwwserve.market.market_config import MICRO, MarketConfig
 
 MIN_STEP_S = 0.003
 """No engine is believed to make unseen tokens faster."""
+_FIRST_TOKEN_ERROR_S = 1.0
+"""So soon after the forecast time of the first token, an answer may not have begun."""
 _OVERDUE = 1.5
 """An answer that has taken this multiple of the time for its longest length has stalled."""
 
@@ -29,7 +31,8 @@ class Pace(NamedTuple):
     step_s: float
 
     def tokens_after(self, elapsed_s: float, choices: int) -> int:
-        return int(max(elapsed_s - self.first_s, 0.0) / max(self.step_s, MIN_STEP_S)) * choices
+        decoding_s = elapsed_s - self.first_s
+        return int(decoding_s / max(self.step_s, MIN_STEP_S)) * choices if decoding_s >= _FIRST_TOKEN_ERROR_S else 0
 
 
 def read_pace(value: object) -> Pace | None:

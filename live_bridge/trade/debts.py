@@ -141,12 +141,16 @@ async def read_debts(journal: Journal, since: str, until: str) -> tuple[dict[str
     return positions, confirmed
 
 
-async def read_partners(journal: Journal, former: Collection[str], keeper: str) -> Partners:
-    """Read with whom former members settle: those they have traded with, since later trade must not change their payments."""
+async def read_partners(journal: Journal, former: Collection[str], keeper: str, me: str) -> Partners:
+    """Read with whom former members settle: those they have traded with, since later trade must not change their payments.
+
+    The journal lacks a removal by a keeper of 0.19.0 or earlier. Such an account is netted like a member's, as it has been listed.
+    """
     lines, partners = CreditLines(journal.genesis), {}
     await lines.read(journal.signed_by, journal.view.head.place)
+    order = lines.removed_at | {me: math.inf}  # a copy ends before the removal of its own node
     with closing(Books()) as books:
-        for member in sorted(former, key=lambda member: (lines.removed_at.get(member, math.inf), member)):
+        for member in sorted(order.keys() & former, key=order.__getitem__):
             statement = Statement(member, journal.genesis, books)
             await statement.read(journal.pages, journal.view)
             balances: Counter[str] = Counter()

@@ -141,7 +141,7 @@ async def partners_of(data_dir: Path, journal: Journal, former: set[str], owed: 
     if not any(owed[account] for account in former):
         return {}
     try:
-        return await read_partners(journal, former, Roster.load(data_dir).keeper)
+        return await read_partners(journal, former, Roster.load(data_dir).keeper, load(data_dir / "node.key").id)
     except (OSError, ChainError) as error:
         raise UserError(f"ledger: {error}; the payments of a former member need the journal, including its archive") from None
 
