@@ -107,7 +107,7 @@ class RequestSizer:
         attempt, facts = job.attempt, job.facts
         if not facts.stream and attempt.outcome == CANCELLED and not (job.tokens or job.executor):
             pace = Pace(*self._runner.view.present_pace(job.engine, job.expected_prompt))
-            return min(pace.tokens_after(self._executed_s(job), facts.choices), self._max_tokens(job))
+            return pace.tokens_after(self._executed_s(job), facts.choices, self._max_tokens(job))
         if not facts.stream or attempt.counted_after is not None or job.tokens <= 1:
             return job.tokens or attempt.text_tokens or min(attempt.unseen_tokens, self._max_tokens(job))
         if job.executor:

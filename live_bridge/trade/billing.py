@@ -30,9 +30,11 @@ class Pace(NamedTuple):
     first_s: float  # until the first token
     step_s: float
 
-    def tokens_after(self, elapsed_s: float, choices: int) -> int:
+    def tokens_after(self, elapsed_s: float, choices: int, limit: int) -> int:
+        """Estimate the tokens of all choices. An answer that has stalled gets none for its time."""
         decoding_s = elapsed_s - self.first_s
-        return int(decoding_s / max(self.step_s, MIN_STEP_S)) * choices if decoding_s >= _FIRST_TOKEN_ERROR_S else 0
+        tokens = int(decoding_s / max(self.step_s, MIN_STEP_S)) * choices
+        return min(tokens, limit) if decoding_s >= _FIRST_TOKEN_ERROR_S and tokens <= _OVERDUE * limit else 0
 
 
 def read_pace(value: object) -> Pace | None:
@@ -44,12 +46,11 @@ def read_pace(value: object) -> Pace | None:
 
 
 def unseen_tokens(pace: Pace | None, bounds: Bounds, elapsed_s: float) -> int:
-    """Estimate what a seller has made of an answer that is not streamed. One that has stalled gets nothing for its time."""
+    """Estimate what a seller has made of an answer that is not streamed."""
     if pace is None or bounds.is_streamed or bounds.max_tokens <= bounds.choices:
         return 0
-    tokens = pace.tokens_after(elapsed_s, bounds.choices)
     limit = UNSEEN_TOKENS * bounds.choices if bounds.is_unlimited else bounds.max_tokens
-    return min(tokens, limit) if tokens <= _OVERDUE * limit else 0
+    return pace.tokens_after(elapsed_s, bounds.choices, limit)
 
 
 class Progress(NamedTuple):
