@@ -76,7 +76,7 @@ def amounts(totals: Mapping[str, int], costs: EngineCosts, credits_per_unit: flo
     money["alone"] = costs.always_on + unrecorded
     money["balance"] = money["alone"] - money["outlay"]
     money["unrecorded"] = unrecorded
-    return {key: money[key] for key in (*_LABELS, "unrecorded")}
+    return {key: round(money[key], 8) for key in (*_LABELS, "unrecorded")}
 
 
 def figures(money: Mapping[str, float]) -> dict[str, str]:
