@@ -18,7 +18,7 @@ from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.membership import ANY_MODEL, MEMBER, Member
 from wwwserve.market.observation import OBSERVATION_SIZE
-from wwwserve.market.provider import DRAINING, REFERENCE_BATCH, RELEASED, SERVING, has_place, local_queue_delay
+from wwwserve.market.provider import REFERENCE_BATCH, RELEASED, SERVING, has_place, local_queue_delay
 from wwwserve.market.quote_function import QuoteFunction
 
 
@@ -153,7 +153,6 @@ class SchedulerView:
         engine, record = self._scheduler.placement.engine_of(slot), self._scheduler.world.request[slot]
         load, profile = engine.load.record, engine.load.profile
         first_s = local_queue_delay(engine.node, load, profile, record.tier) + prefill_s(profile, 0.0, record.prompt_tokens)
-        first_s += 0.0 if engine.node.power in (SERVING, DRAINING) else engine.node.start_s
         kv_tokens = load.kv_tokens + record.prompt_tokens + record.forecast_tokens / 2
         return float(first_s), float(decode_s(profile, load.running + sequences, kv_tokens))
 

@@ -34,8 +34,8 @@ USE_S = 600
 """The time over which the manual averages the shares of use."""
 SWITCH_S = 4
 """Of a machine's rent, by which the books may be off at each start and stop."""
-ESTIMATED = 0.25
-"""By this share, the count of a closed request's tokens may be off."""
+ESTIMATED, FIRST_TOKENS = 0.25, 100
+"""By this share, the count of a closed request's tokens may be off. It may also lack those of about a second."""
 FAIRNESS = 0.05
 """By this share of the pool's rent, an owner's outlay may differ from its share by use."""
 
@@ -202,7 +202,8 @@ class Pool:
                 is_lost = any(order.sent_s <= at_s <= order.ended_s + 3 for at_s in crashes)
                 is_cut = not order.is_complete and not order.patience_s  # with its engine or its seller
                 error = 0.0 if order.is_complete else ESTIMATED
-                least += 0.0 if is_lost or is_cut or (month and len(months) > 1) else (1 - error) * order.made_tokens
+                is_unknown = error and (order.made_tokens < FIRST_TOKENS or (order.has_awaited_start and not order.is_streamed))
+                least += 0.0 if is_lost or is_cut or is_unknown or (month and len(months) > 1) else (1 - error) * order.made_tokens
                 most += order.tokens * order.samples if is_cut or is_lost else (1 + error) * order.made_tokens
         return least, most
 

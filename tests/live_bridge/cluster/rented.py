@@ -74,6 +74,10 @@ class Order:
     prompt_tokens: int = 0
     made_tokens: int = 0
 
+    @property
+    def has_awaited_start(self):
+        return not (self.executor and any(self.sent_s in machine.serving for machine in self.executor.machines))
+
     def __str__(self):
         kind = f"{'stream' if self.is_streamed else 'request'} of {self.key}, {self.sent_s:.1f} to {self.ended_s:.1f} s"
         result = f"{self.made_tokens} of {self.samples} x {self.tokens} tokens by {self.executor and self.executor.name}"
