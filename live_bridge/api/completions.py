@@ -304,9 +304,7 @@ class CompletionsHandler:
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
             body, _ = ask_usage(request.body, facts.usage, "continuous")
             return facts._replace(prompt=parse_request(Request("POST", request.path, "", [], body), 1, facts.tier).prompt)
-        if facts.choices > 1 and not (
-            user and (user.tokens or user.has_budget)
-        ):  # asking for usage changes the last event of each choice
+        if facts.choices > 1 and not user:  # asking for usage changes the last event of each choice, but a key's bill needs it
             return facts._replace(usage=ALL_USAGE)
         return facts
 

@@ -198,13 +198,14 @@ class Pool:
         for order in orders:
             months = {self.month_of(order.sent_s - 1), self.month_of(order.ended_s + 1)}
             if month is None or month in months:
-                crashes = [at_s for owner in {order.owner, order.executor} - {None} for at_s in owner.crashes]
+                crashes = [at_s for owner in {order.owner, *order.executors} for at_s in owner.crashes]
                 is_lost = any(order.sent_s <= at_s <= order.ended_s + 3 for at_s in crashes)
-                is_cut = not order.is_complete and not order.patience_s  # with its engine or its seller
                 error = 0.0 if order.is_complete else ESTIMATED
                 is_unknown = error and (order.made_tokens < FIRST_TOKENS or (order.has_awaited_start and not order.is_streamed))
-                least += 0.0 if is_lost or is_cut or is_unknown or (month and len(months) > 1) else (1 - error) * order.made_tokens
-                most += order.tokens * order.samples if is_cut or is_lost else (1 + error) * order.made_tokens
+                least += (
+                    0.0 if is_lost or order.is_cut or is_unknown or (month and len(months) > 1) else (1 - error) * order.made_tokens
+                )
+                most += order.tokens * order.samples if order.is_cut or is_lost else (1 + error) * order.made_tokens
         return least, most
 
     def fair_outlays(self):
@@ -253,7 +254,8 @@ async def statements_have_the_rent_and_the_tokens(pool):
             if abs(summary["gpu_cost"] - pool.rent(owner, month)) > pool.rent_tolerance(owner):
                 yield f"{owner.name}, {month}: rent {summary['gpu_cost']:.3f}, truly {pool.rent(owner, month):.3f}"
             for peer in pool.owners:
-                least, most = pool.tokens([one for one in pool.orders if {one.owner, one.executor} == {owner, peer}], month)
+                between = [one for one in pool.orders if any({one.owner, other} == {owner, peer} for other in one.executors)]
+                least, most = pool.tokens(between, month)
                 if peer is not owner and not least <= traded[peer.name] <= most:
                     yield f"{owner.name}, {month}: {traded[peer.name]} tokens with {peer.name}, truly {least:.0f} to {most:.0f}"
 

@@ -5,7 +5,7 @@ import math
 import re
 import time
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace
@@ -59,7 +59,7 @@ class Spans:
 
 @dataclass(eq=False)
 class Order:
-    """A user's request. Its engine writes the last three fields."""
+    """A user's request. Its engine writes the last two fields."""
 
     owner: Owner
     key: str
@@ -70,18 +70,23 @@ class Order:
     sent_s: float = 0.0
     ended_s: float = math.inf
     is_complete: bool = False
-    executor: Owner | None = None
-    prompt_tokens: int = 0
+    is_closed: bool = False
+    executors: list[Owner] = field(default_factory=list)
     made_tokens: int = 0
 
     @property
     def has_awaited_start(self):
-        return not (self.executor and any(self.sent_s in machine.serving for machine in self.executor.machines))
+        return not any(self.sent_s in machine.serving for owner in self.executors for machine in owner.machines)
+
+    @property
+    def is_cut(self):
+        """Whether it has lost its engine or its seller."""
+        return len(self.executors) > 1 or not (self.is_complete or self.is_closed)
 
     def __str__(self):
         kind = f"{'stream' if self.is_streamed else 'request'} of {self.key}, {self.sent_s:.1f} to {self.ended_s:.1f} s"
-        result = f"{self.made_tokens} of {self.samples} x {self.tokens} tokens by {self.executor and self.executor.name}"
-        return f"{kind}: {result}, {'complete' if self.is_complete else 'closed' if self.patience_s else 'failed'}"
+        result = f"{self.made_tokens} of {self.samples} x {self.tokens} tokens by {[owner.name for owner in self.executors]}"
+        return f"{kind}: {result}, {'complete' if self.is_complete else 'closed' if self.is_closed else 'failed'}"
 
     async def send(self, client, number):
         body = {"model": MODEL, "prompt": f"#{number} " + "word " * 50, "max_tokens": self.tokens, "ignore_eos": True}
@@ -89,12 +94,12 @@ class Order:
         headers = [*JSON, (b"x-api-key", self.key.encode())]
         self.sent_s = time.monotonic()
         try:
-            async with asyncio.timeout(self.patience_s or 300):
+            async with asyncio.timeout(self.patience_s or 300) as limit:
                 with await client.request("POST", f"{self.owner.url}/v1/completions", headers, orjson.dumps(body)) as reply:
                     answer = await reply.body(1 << 24)
                     self.is_complete = reply.status == 200 and b'"error":' not in answer
         except OSError:
-            self.is_complete = False
+            self.is_closed = limit.expired()
         self.ended_s = time.monotonic()
 
 
@@ -140,13 +145,13 @@ class Machine:
             made = sum(job.visible for job in ticket.jobs) - fake.engine.totals.generated
             abort(ticket)
             if order := _executed.get():
-                order.executor = self._owner
-                order.prompt_tokens = ticket.jobs[0].size.prompt
                 order.made_tokens = made + fake.engine.totals.generated
 
         async def handle(request, response):
             number = re.search(rb'"#(\d+) ', request.body)
-            _executed.set(number and self._orders[int(number[1])])
+            _executed.set(order := number and self._orders[int(number[1])])
+            if order:
+                order.executors.append(self._owner)
             await fake.handle(request, response)
 
         fake.engine.abort = count

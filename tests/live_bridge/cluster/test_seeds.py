@@ -87,7 +87,7 @@ def test_a_planted_bug_in_retries_is_found_and_the_printed_command_repeats_it_wi
     [
         5,
         *(pytest.param(seed, marks=pytest.mark.long) for seed in (6, 9)),
-        *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2000, 2100)),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3000, 3100)),
     ],
 )
 def test_bills_match_what_machines_and_users_have_counted(seed):
