@@ -134,7 +134,8 @@ class Traffic:
         if not attempt.is_served:
             return (self.progress.tokens(job) if job.facts.stream else attempt.tokens), False
         if attempt.tokens:  # several choices take as long as the longest, which is known only if all have reached the limit
-            return attempt.tokens, job.facts.choices == 1 or (job.has_limit and attempt.tokens >= job.facts.most)
+            tokens = self.progress.tokens(job) if job.facts.stream else attempt.tokens
+            return tokens, job.facts.choices == 1 or (job.has_limit and attempt.tokens >= job.facts.most)
         if job.facts.needs_store:  # it may run in the background
             return 0, False
         if job.path == EMBEDDINGS or job.path in READING or (attempt.prompt_tokens and not attempt.text_tokens):

@@ -202,18 +202,21 @@ class Pool:
                 is_lost = any(order.sent_s <= at_s <= order.ended_s + 3 for at_s in crashes)
                 error = 0.0 if order.is_complete else ESTIMATED
                 is_unknown = error and (order.made_tokens < FIRST_TOKENS or (order.has_awaited_start and not order.is_streamed))
-                least += (
-                    0.0 if is_lost or order.is_cut or is_unknown or (month and len(months) > 1) else (1 - error) * order.made_tokens
-                )
+                is_certain = not (is_lost or order.is_cut or is_unknown or (month and len(months) > 1))
+                least += (1 - error) * order.made_tokens if is_certain else 0.0
                 most += order.tokens * order.samples if order.is_cut or is_lost else (1 + error) * order.made_tokens
         return least, most
 
-    def fair_outlays(self):
-        """Each pays its own machines. Those without one share the rent of the cheapest that serves, by their recent use."""
+    def fair_outlays(self, *, must_serve):
+        """Each pays its own machines, and those without one share the rent of the cheapest, by their recent use.
+
+        must_serve   a machine that is off or refused does not count as the cheapest; members cannot tell whether it would start
+        """
         outlays = Counter({owner: self.rent(owner) for owner in self.owners})
         for at_s in self.seconds():
             members = [owner for owner in self.owners if at_s in owner.up and at_s < owner.left_s]
             rents = {one: one.machines[0].rent for one in members if any(at_s in machine.serving for machine in one.machines)}
+            cheapest = min((one.machines[0].rent for one in (rents if must_serve else members)), default=0.0)
             use = Counter()
             for order in self.orders:
                 if order.owner in members and order.ended_s < at_s:
@@ -221,7 +224,7 @@ class Pool:
             for guest in members if use.total() else ():
                 if at_s not in guest.failing and not any(at_s in machine.on for machine in guest.machines):
                     for host, rent in rents.items():
-                        share = use[guest] / use.total() * min(rents.values()) * rent / sum(rents.values()) / 3600
+                        share = use[guest] / use.total() * cheapest * rent / sum(rents.values()) / 3600
                         outlays[guest] += share
                         outlays[host] -= share
         return outlays
@@ -261,14 +264,14 @@ async def statements_have_the_rent_and_the_tokens(pool):
 
 
 async def outlays_follow_the_use(pool):
-    fair = pool.fair_outlays()
+    fair = [pool.fair_outlays(must_serve=must_serve) for must_serve in (False, True)]
     for owner in pool.owners:
         summary, _ = await read_statement(owner, None)
         alone = sum(machine.rent for machine in owner.machines) * sum(at_s in owner.up for at_s in pool.seconds()) / 3600
         shared = sum(pool.rent(one) / len(one.machines) for one in pool.owners)
-        LOG.info("OUTLAY %s %.3f, fair %.3f, of %.3f", owner.name, summary["outlay"], fair[owner], shared)
-        if abs(summary["outlay"] - fair[owner]) > FAIRNESS * shared + pool.rent_tolerance(owner):
-            yield f"{owner.name}: outlay {summary['outlay']:.3f}, by use {fair[owner]:.3f}"
+        least, most = sorted(outlays[owner] for outlays in fair)
+        if max(least - summary["outlay"], summary["outlay"] - most) > FAIRNESS * shared + pool.rent_tolerance(owner):
+            yield f"{owner.name}: outlay {summary['outlay']:.3f}, by use {least:.3f} to {most:.3f}"
         if summary["outlay"] > alone + pool.rent_tolerance(owner):
             yield f"{owner.name}: outlay {summary['outlay']:.3f}, alone {alone:.3f}"
 
