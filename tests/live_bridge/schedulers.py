@@ -16,6 +16,7 @@ from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.node.deployment.setup import node_settings
 from live_bridge.observability.metrics import NodeMetrics
+from live_bridge.observability.token_counts import TokenCounts
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided
 from live_bridge.scheduler.requests import SchedulerConfig
@@ -108,6 +109,7 @@ def context(overrides: dict[str, Any] | None = None, **parts: Any) -> NodeContex
     """The default settings with `overrides`, the given parts, and mocks for the others."""
     mocks = {field.name: Mock(draining=False) for field in fields(NodeContext) if field.default is MISSING}
     mocks["identity"].seed = bytes(32)
+    mocks["status"].token_counts = TokenCounts()
     return NodeContext(**mocks | {"settings": node_settings(None, overrides or {})} | parts)
 
 

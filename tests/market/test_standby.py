@@ -27,7 +27,7 @@ def guest(rent, demand=1.0, **more):
 
 
 def accounts_of(me, members, seconds=1.0, needed_tps=50.0, accounts=None, **fields):
-    fields = {"needed_tps": needed_tps, "market_age_s": 600.0, "market_demand": [1, 0, 0], "latest_tps": 1.0} | fields
+    fields = {"needed_tps": needed_tps, "market_demand": [1, 0, 0], "latest_tps": 1.0} | fields
     count = len(members)
     accounts = accounts or allocate_records(standby.STANDBY_ACCOUNT, count)
     rows, scratch = table(MEMBER, *members), allocate_records(CANDIDATE, count)
@@ -67,7 +67,8 @@ def test_a_guest_owes_a_share_of_the_hosts_rent(members, needed_tps, owed):
 def test_nothing_is_owed_for_another_model_or_an_idle_market():
     other_model = [guest(9, model=1, named_model=1), host(6, model=2, named_model=2)]
     assert accounts_of(0, other_model, model=1)[1].payable == 0
-    assert accounts_of(0, [guest(9), host(6)], market_age_s=0.0)[1].payable == 0
+    assert accounts_of(0, [guest(9), host(6)], market_idle_s=600.0)[1].payable == 0
+    assert accounts_of(0, [guest(9), host(6)], market_idle_s=540.0, latest_tps=0.0)[1].payable > 0, "a rare guest pays on"
 
 
 def test_an_account_holds_an_hour_of_rent_and_bills_beside_a_running_engine_prepay_nothing():

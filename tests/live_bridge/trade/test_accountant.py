@@ -7,7 +7,6 @@ from unittest.mock import Mock, PropertyMock, patch
 
 import pytest
 
-from live_bridge.observability.token_counts import TokenCounts
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.trade.accountant import Accountant
 from live_bridge.trade.books import Books
@@ -49,7 +48,6 @@ async def booking(folder, *machines, peers=(HOST,), standby=None):
 
     with closing(Books()) as books, patch.object(OwnEngine, "peers_of_model", PropertyMock(return_value=peers)):
         async with virtual_node(folder, *machines, **EAGER, miss_worth_s=5) as node:
-            node.node.status.token_counts = TokenCounts()
             node.node.directory.records = list
             node.node.spawn.side_effect = asyncio.ensure_future
             accountant = Accountant(node.node, node.fleet, Mock(books=books, cashier=None, standby=standby))

@@ -7,6 +7,7 @@ import pytest
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.view import SchedulerView
+from live_bridge.trade.asks import StandbyFacts
 from live_bridge.trade.standby import FIELD, StandbyAccounts
 from tests.live_bridge.schedulers import ReserveNode, memory_books, runner_of
 from tests.live_bridge.trade.traders import (
@@ -185,6 +186,21 @@ async def test_a_released_node_accrues_a_charge_unless_its_engine_still_runs(pay
     await accounts.accrue()
     await accounts.accrue()
     assert bool(accounts.report()["payable"]) == bool(accounts.books.standby_accounts()) == owes
+
+
+async def test_a_guests_share_goes_by_the_tokens_of_users_and_by_the_rent_that_is_needed():
+    node = ReserveNode()
+    node.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
+    assert not node.runs_after(300)
+    host = node.scheduler.world.row[node.scheduler.peers.index["ann"]]
+    host.rent, host.standing = 0.003, CHOSEN
+    runner, facts = runner_of(node.scheduler, Mock(now=Mock(side_effect=[0.0, 15.0, 30.0]))), {}
+    accounts = StandbyAccounts(runner, memory_books(), facts.get)
+    for step in range(3):  # the guest's users make a tenth of the tokens, and both have sold most to a third
+        facts |= {runner.me: StandbyFacts(0.1, 10 * step, 50 * step), "ann": StandbyFacts(0.001, 20 * step, 20 * step)}
+        await accounts.accrue()
+    rent = 0.001 * 15.0 * runner.config.terms.miss_price
+    assert accounts.report()["payable"]["ann"] == pytest.approx(0.1 * rent)
 
 
 async def test_a_peer_without_an_account_in_the_ledger_gets_none_here():

@@ -66,6 +66,7 @@ async def test_a_closed_whole_answer_pays_for_its_time_at_the_stated_pace(pace, 
         execution = await pair.send(job)
         pair.wall.s += 10.0
         assert await hang_up(pair, job, execution) == job.attempt.unseen_tokens == tokens
+        assert pair.server._status.token_counts.sold == tokens, "this buyer lacks the model"
 
 
 @pytest.mark.parametrize(("prompts", "samples"), [(1, 8), (16, 1), (2, 4)])
