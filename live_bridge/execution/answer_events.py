@@ -55,7 +55,7 @@ _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
 _QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamResponse.*'code': ([45]\d\d)}}", re.DOTALL)
 """In a stream of /v1/messages, vLLM fails to parse its own error, and sends an `internal_error` that quotes the end of it."""
-_SAMPLED_EVERY = 8
+_SAMPLED_EVERY = 16
 """Of the events of a stream, for the tokens in each."""
 _TOKEN = re.compile(r"\W?(?:[\u3040-\ud7a3]{1,4}|\w{1,24})|[^\w\s]+")
 """A word, a few characters of Chinese, Japanese or Korean, or signs. Common tokenizers join no two of these."""
@@ -157,6 +157,7 @@ class AnswerEvents:
         self._held = b""  # events before the first output
         self._since_s = time.monotonic()
         self._samples = 0  # events in `attempt.event_tokens`
+        self._next_sample = 2 * self._choices - 1  # the role and the first token of each choice may have events of their own
         self._used: dict[int, int] = {}  # tokens of each choice by the engine's count
         self._open: set[int] = set()  # choices that have begun, and have no finish reason yet
         self._ended: set[int] = set()  # choices that have had one; nothing opens them again
@@ -282,8 +283,7 @@ class AnswerEvents:
 
     def count(self, event: bytes, *, has_begun: bool = True) -> bytes:
         """Count the tokens of an event; return it as the client gets it. One that shows an abort only sets `error`."""
-        # the role and the first token of each choice may have had events of their own
-        if self._attempt.tokens == 2 * self._choices - 1 + _SAMPLED_EVERY * self._samples and not self._used:
+        if self._attempt.tokens == self._next_sample and not self._used:
             self._sample(event)
         is_amid = self._open and self._choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
@@ -324,6 +324,7 @@ class AnswerEvents:
     def _sample(self, event: bytes) -> None:
         text = _new_text(parse_json_or_none(_content(event))) if len(event) <= ERROR_BYTES else ""
         self._samples += 1
+        self._next_sample += _SAMPLED_EVERY
         self._attempt.event_tokens += (max(len(_TOKEN.findall(text)), 1) - self._attempt.event_tokens) / self._samples
 
     def _cost_comment(self, event: bytes) -> bytes:

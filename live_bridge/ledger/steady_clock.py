@@ -84,13 +84,24 @@ class Calendar:
         self._own = SteadyClock(time.time)
         self._ledger_s: Callable[[], float] | None = None
         self._is_trusted = False
+        self._offset_s = 0.0
+        self._read_s = -math.inf
 
     def follow(self, ledger_s: Callable[[], float] | None, *, is_trusted: bool = False) -> None:
         """A stranger's ledger is only a witness."""
         self._ledger_s = ledger_s
         self._is_trusted = is_trusted
+        self._read_s = -math.inf
 
     def __call__(self) -> float:
+        """Each request asks, so the other clocks are read only once a second."""
+        now_s = time.monotonic()
+        if now_s >= self._read_s + 1.0:
+            self._offset_s = self._read() - now_s
+            self._read_s = now_s
+        return now_s + self._offset_s
+
+    def _read(self) -> float:
         if self._ledger_s and self._is_trusted:
             return self._ledger_s()
         if self._ledger_s:
