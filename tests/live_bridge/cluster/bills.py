@@ -21,6 +21,7 @@ from live_bridge.observability import usage
 from live_bridge.trade import settlement, statement
 from live_bridge.trade.accountant import SAVE_S
 from live_bridge.trade.books import Books
+from wwwserve.agents.policies.training_terms import DEFAULT_RATE
 
 from .cluster import ClusterLog
 from .rented import SILENCE_S, Order, Owner, connect_commands
@@ -263,6 +264,13 @@ async def statements_have_the_rent_and_the_tokens(pool):
                     yield f"{owner.name}, {month}: {traded[peer.name]} tokens with {peer.name}, truly {least:.0f} to {most:.0f}"
 
 
+def standby_due(owner):
+    """Return the charges that no purchase has carried yet, in currency. They stay due at a host that gets no further request."""
+    with closing(Books(owner.data_dir)) as books:
+        dues = books.standby_accounts().items()
+    return sum(-due if is_sale else due for (peer, is_sale), due in dues if peer != owner.id) / DEFAULT_RATE
+
+
 async def outlays_follow_the_use(pool):
     fair = [pool.fair_outlays(must_serve=must_serve) for must_serve in (False, True)]
     for owner in pool.owners:
@@ -270,7 +278,8 @@ async def outlays_follow_the_use(pool):
         alone = sum(machine.rent for machine in owner.machines) * sum(at_s in owner.up for at_s in pool.seconds()) / 3600
         shared = sum(pool.rent(one) / len(one.machines) for one in pool.owners)
         least, most = sorted(outlays[owner] for outlays in fair)
-        if max(least - summary["outlay"], summary["outlay"] - most) > FAIRNESS * shared + pool.rent_tolerance(owner):
+        paid = sorted((summary["outlay"], summary["outlay"] + standby_due(owner)))
+        if max(least - paid[1], paid[0] - most) > FAIRNESS * shared + pool.rent_tolerance(owner):
             yield f"{owner.name}: outlay {summary['outlay']:.3f}, by use {least:.3f} to {most:.3f}"
         if summary["outlay"] > alone + pool.rent_tolerance(owner):
             yield f"{owner.name}: outlay {summary['outlay']:.3f}, alone {alone:.3f}"
