@@ -147,6 +147,10 @@ class Network:
             problems.clear("port")
 
     @property
+    def keeper(self) -> str:
+        return self._mesh.roster.keeper
+
+    @property
     def is_keeper_linked(self) -> bool:
         mesh = self._mesh
         return mesh.roster.keeper == mesh.me or mesh.link_to(mesh.roster.keeper) is not None

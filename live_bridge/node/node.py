@@ -556,7 +556,8 @@ class Node:
             case ["removal"]:
                 return self.node_status.problems.text_of("removed")
             case ["use", list(members), str(since), str(until)]:
-                return orjson.dumps(await self._uses.ask(members, since, until)).decode()
+                keeper = self.connector.network.keeper if self.connector.network else ""
+                return orjson.dumps(await self._uses.ask(members, since, until, keeper)).decode()
         return await self.connector.execute(command)
 
     async def _drain(self, server: HttpServer) -> None:

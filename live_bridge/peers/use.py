@@ -63,14 +63,14 @@ class UseExchange:
             return 503, {"error": "this node cannot use its books"}
         return 400, {"error": "since and until must be days, such as 2030-12-31"}
 
-    async def ask(self, members: Sequence[str], since: str, until: str) -> dict[str, object]:
-        """Return the fields of UseReport for each member that gives a valid answer in time."""
+    async def ask(self, members: Sequence[str], since: str, until: str, keeper: str = "") -> dict[str, object]:
+        """Return the fields of Use for each member that gives a valid answer in time, and those of UseReport for the keeper."""
         uses: dict[str, object] = {}
 
         async def ask_one(member: str) -> None:
             with suppress(ValidationError):
                 answer = await self._call(member, {"since": since, "until": until})
-                uses[member] = UseReport.model_validate(answer).model_dump(exclude_defaults=True)
+                uses[member] = (UseReport if member == keeper else Use).model_validate(answer).model_dump(exclude_defaults=True)
 
         await asyncio.gather(*map(ask_one, members))
         return uses

@@ -61,6 +61,12 @@ async def test_a_member_without_a_valid_answer_is_left_out(reply):
     assert await exchange.ask(["ann", "bob"], "", LAST_DAY) == {"bob": USE}
 
 
+async def test_only_the_keeper_is_heard_about_former_members():
+    report = USE | {"former": {"cas": {"name": "cas", "use": USE}}}
+    exchange = UseExchange(Mock(), Mock(call=AsyncMock(return_value=(200, report))), AsyncMock(), bool)
+    assert await exchange.ask(["ann", "bob"], "", LAST_DAY, keeper="ann") == {"ann": report, "bob": USE}
+
+
 async def test_a_member_gets_answers_for_valid_periods_and_at_a_limited_rate(monkeypatch):
     async def status(sender, since=""):
         response = Mock()
